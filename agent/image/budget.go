@@ -37,8 +37,6 @@ type budget struct {
 	disks  disks.Owner
 	limit  int64
 	pulled bool // any pod can name the source
-	// metadataOnly makes an archive's large files holes of their size.
-	metadataOnly bool
 	// quota, if set, limits what the image occupies on the disk.
 	quota *quota
 	// survey, if set, extracts the files of an archive.

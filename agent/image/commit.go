@@ -1,11 +1,9 @@
 package image
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -14,10 +12,10 @@ import (
 	"path/filepath"
 	"slices"
 
-	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"golang.org/x/sys/unix"
 
 	"github.com/shepherd-project/shepherd/agent/host/tree"
+	"github.com/shepherd-project/shepherd/agent/image/imageformat"
 	"github.com/shepherd-project/shepherd/agent/image/internal/recipe"
 	"github.com/shepherd-project/shepherd/api/base/atomicfile"
 )
@@ -55,12 +53,6 @@ type layerSource struct {
 	size   int64
 	open   func() (io.ReadCloser, error)                         // in an archive, or at another node
 	fetch  func(ctx context.Context, offset int64) io.ReadCloser // at a registry
-}
-
-func digestBytes(b []byte) string {
-	h := sha256.New()
-	h.Write(b)
-	return digestOf(h)
 }
 
 // commit verifies and unpacks all sources in the staging directory, flushes
@@ -146,7 +138,7 @@ func (s *Store) place(dir, diff string) error {
 }
 
 // checkedConfig returns the configuration of an image that this machine can mount.
-func (src *source) checkedConfig() (*config, error) {
+func (src *source) checkedConfig() (*imageformat.Config, error) {
 	cf, err := parseConfig(src.config)
 	if err != nil {
 		return nil, err
@@ -331,36 +323,4 @@ func (st *staging) unpack(b *budget, r io.Reader, digest, diff string) (devices 
 		return 0, fmt.Errorf("%w: unpacked it is %s", ErrDigest, got)
 	}
 	return devices, nil
-}
-
-// checkBlob fails when data does not have the digest.
-func checkBlob(what string, data []byte, digest string) error {
-	if got := digestBytes(data); got != digest {
-		return fmt.Errorf("%w: %s is %s, want %s", ErrDigest, what, got, digest)
-	}
-	return nil
-}
-
-// parseManifest decodes an image manifest of either family.
-func parseManifest(data []byte) (*v1.Manifest, error) {
-	m, err := v1.ParseManifest(bytes.NewReader(data))
-	if err != nil {
-		return nil, fmt.Errorf("%w: manifest: %w", ErrArchive, err)
-	}
-	return m, nil
-}
-
-// config is what is used of an image's configuration. Its history can be long.
-type config struct {
-	OS     string    `json:"os"`
-	RootFS v1.RootFS `json:"rootfs"`
-	Config v1.Config `json:"config"`
-}
-
-func parseConfig(data []byte) (*config, error) {
-	var c config
-	if err := json.Unmarshal(data, &c); err != nil {
-		return nil, fmt.Errorf("%w: configuration: %w", ErrArchive, err)
-	}
-	return &c, nil
 }

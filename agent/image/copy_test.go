@@ -6,7 +6,6 @@ import (
 	"compress/gzip"
 	"errors"
 	"io"
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -22,6 +21,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 
 	"github.com/shepherd-project/shepherd/agent/host/diskspace"
+	"github.com/shepherd-project/shepherd/agent/image/imageformat"
 	"github.com/shepherd-project/shepherd/agent/image/internal/recipe"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/scripts/testenv"
@@ -68,8 +68,13 @@ func TestCopyRebuildsEveryLayer(t *testing.T) {
 	for format, archive := range map[string][]byte{"oci": layoutTar(t, "web:1", img), "docker": dockerTar(t, "web:1", img)} {
 		from := newStore(t)
 		want := mustImport(t, from, archive)
-		if digests, err := Inspect(t.Context(), bytes.NewReader(archive)); err != nil || !maps.Equal(digests, map[string]string{want.Ref: want.Digest}) {
-			t.Errorf("%s: Inspect returns %v, %v; want %s", format, digests, err, want.Digest)
+		inspected, err := imageformat.Inspect(t.Context(), bytes.NewReader(archive))
+		if err != nil {
+			t.Fatal(err)
+		}
+		images, err := inspected.Images("amd64")
+		if err := errors.Join(err, inspected.Close()); err != nil || images[0].Names[0] != want.Ref || images[0].Manifest != want.Digest {
+			t.Errorf("%s: Inspect returns %v, %v; want %s", format, images, err, want.Digest)
 		}
 		if info, err := os.Stat(from.recipePath("sha256:" + filepath.Base(want.Layers[len(want.Layers)-1]))); err != nil || info.Size() > 2000 {
 			t.Errorf("%s: the recipe of a layer of 5 MB: %v, %v", format, info, err)
@@ -84,7 +89,7 @@ func TestCopyRebuildsEveryLayer(t *testing.T) {
 			}
 			from = to
 		}
-		_, err := collectUnused(t.Context(), from, diskspace.PulledImage, unused)
+		_, err = collectUnused(t.Context(), from, diskspace.PulledImage, unused)
 		if left, listErr := os.ReadDir(filepath.Join(from.cfg.Dir, "recipes")); err != nil || listErr != nil || len(left) > 0 {
 			t.Errorf("%s: %d recipes outlive their layers: %v, %v", format, len(left), err, listErr)
 		}

@@ -8,6 +8,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/shepherd-project/shepherd/api/wire/imported"
 )
@@ -27,7 +28,8 @@ func (s *Store) Imported() ([]imported.Held, error) {
 			continue
 		}
 		if _, err := s.open(ref, rec); err == nil { // else the garbage collection is removing it
-			held = append(held, imported.Held{ID: imported.ID{Name: ref, Digest: rec.Manifest, Index: rec.Index}, Unsendable: !s.sendable(rec)})
+			id := imported.ID{Name: ref, Digest: rec.Manifest, Index: rec.Index}
+			held = append(held, imported.Held{ID: id, Unsendable: !s.sendable(rec), Use: rec.Use, Idle: s.idle(rec, time.Now())})
 		}
 	}
 	return held, nil
@@ -79,27 +81,4 @@ type byteCount int64
 func (c *byteCount) Write(p []byte) (int, error) {
 	*c += byteCount(len(p))
 	return len(p), nil
-}
-
-// keepOriginal gives an image from imported.Pack its own manifest back, and so its digest.
-func (src *source) keepOriginal(a *archive, digest string) error {
-	get := func(digest string) ([]byte, error) {
-		data, err := readMetadata(a, imported.BlobPath(digest), maxManifest)
-		if err != nil {
-			return nil, err
-		}
-		return data, checkBlob("manifest", data, digest)
-	}
-	top, err := get(digest)
-	if err != nil {
-		return err
-	}
-	if err := src.resolve(top, get); err != nil {
-		return err
-	}
-	m, err := parseManifest(src.manifest)
-	if err != nil {
-		return err
-	}
-	return checkBlob("configuration", src.config, m.Config.Digest.String())
 }

@@ -20,6 +20,7 @@ func TestExportKeepsTheDigest(t *testing.T) {
 		from := newStore(t)
 		original := mustImport(t, from, archive)
 		want := []imported.Held{{ID: imported.ID{Name: original.Ref, Digest: original.Digest}}}
+		isSame := func(a, b imported.Held) bool { a.Idle = b.Idle; return a == b }
 		for range 2 { // a restored image can be backed up
 			var blobs, packed bytes.Buffer
 			if err := errors.Join(from.Export(&blobs, original.Ref, original.Digest), imported.Pack(&packed, &blobs, want[0].ID)); err != nil {
@@ -27,7 +28,7 @@ func TestExportKeepsTheDigest(t *testing.T) {
 			}
 			from = newStore(t)
 			mustImport(t, from, packed.Bytes())
-			if got, err := from.Imported(); err != nil || !slices.Equal(got, want) {
+			if got, err := from.Imported(); err != nil || !slices.EqualFunc(got, want, isSame) {
 				t.Fatalf("%s: imported = %v, %v; want %v", format, got, err, want)
 			}
 			other, err := tarball.Image(func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(packed.Bytes())), nil }, nil)

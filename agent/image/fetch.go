@@ -1,17 +1,15 @@
 package image
 
 import (
-	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"math"
-	"runtime"
 
 	"github.com/google/go-containerregistry/pkg/name"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
+	"github.com/shepherd-project/shepherd/agent/image/imageformat"
 	"github.com/shepherd-project/shepherd/agent/image/internal/distribution"
 )
 
@@ -62,28 +60,9 @@ func (s *Store) fetch(ctx context.Context, r Request, ref name.Reference, client
 }
 
 // resolve follows indexes to this machine's manifest. get returns a verified manifest or index.
-func (src *source) resolve(data []byte, get func(digest string) ([]byte, error)) error {
-	for range 5 {
-		index, err := v1.ParseIndexManifest(bytes.NewReader(data))
-		switch {
-		case err != nil:
-			return fmt.Errorf("%w: manifest: %w", ErrArchive, err)
-		case index.SchemaVersion == 1:
-			return errors.New("the manifest has the obsolete schema 1: push the image again with a current tool")
-		case index.Manifests == nil:
-			src.manifest = data
-			return nil
-		}
-		next, ok := choosePlatform(index.Manifests)
-		if !ok {
-			return fmt.Errorf("%w: it has no variant for linux/%s that this CPU runs", ErrArchive, runtime.GOARCH)
-		}
-		src.indexes = append(src.indexes, data)
-		if data, err = get(next.Digest.String()); err != nil {
-			return err
-		}
-	}
-	return fmt.Errorf("%w: indexes nested too deeply", ErrArchive)
+func (src *source) resolve(data []byte, get func(digest string) ([]byte, error)) (err error) {
+	src.manifest, src.indexes, err = imageformat.Resolve(data, "", get)
+	return err
 }
 
 // remoteSource gets the manifest and configuration behind a manifest or index. Layers come from

@@ -123,8 +123,8 @@ func FuzzMetadata(f *testing.F) {
 		}
 		defer root.Close()
 		for _, read := range []func(){
-			func() { _, _ = readLayout(&archive{Root: root, left: maxMetadata}) },
-			func() { _, _ = readDocker(&archive{Root: root, left: maxMetadata}) },
+			func() { _, _ = readArchive(root) },
+			func() { _ = root.Remove("index.json"); _, _ = readArchive(root) }, // now it is one of docker save
 			func() { _, _ = parseManifest(data) },
 			func() { _, _ = parseConfig(data) },
 			func() { _ = new(Keyring).Add(data) },

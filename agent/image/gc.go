@@ -12,6 +12,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/agent/host/diskspace"
 	"github.com/shepherd-project/shepherd/agent/host/tree"
+	"github.com/shepherd-project/shepherd/api/wire/imported"
 )
 
 // Needed says what no garbage collection may remove.
@@ -38,6 +39,28 @@ func (s *Store) MarkUsed(refs ...string) error {
 		s.touch(rec.Manifest)
 	}
 	return nil
+}
+
+// idle returns the time since an image's last use, or since its arrival.
+func (s *Store) idle(rec record, now time.Time) time.Duration {
+	var lastUsed time.Time
+	if info, err := os.Stat(s.blobPath(rec.Manifest)); err == nil {
+		lastUsed = info.ModTime()
+	}
+	return now.Sub(lastUsed).Abs()
+}
+
+// SetUses records what a server says about some imports. It ignores any other name.
+func (s *Store) SetUses(uses map[string]imported.Use) error {
+	return s.refs.update(func(t *table) error {
+		for ref, use := range uses {
+			if rec, found := t.Refs[ref]; found && !rec.Pulled {
+				rec.Use = use
+				t.Refs[ref] = rec
+			}
+		}
+		return nil
+	})
 }
 
 func (s *Store) touch(manifest string) {
@@ -97,8 +120,8 @@ func (s *Store) Collect(ctx context.Context, needed Needed, planned []diskspace.
 		sizes[layer] = s.layerSize(ctx, layer)
 	}
 	moved, err := s.trashLayers(s.withPinned(needed.Layers), func(now *table) []string {
-		for ref, rec := range now.Refs { // spare what has arrived since the plan
-			if old := t.Refs[ref]; old.Pulled != rec.Pulled || !slices.Equal(old.Layers, rec.Layers) {
+		for ref, rec := range now.Refs { // spare what has arrived since the plan, or has come into use
+			if old := t.Refs[ref]; old.Pulled != rec.Pulled || rec.Use == imported.Kept || !slices.Equal(old.Layers, rec.Layers) {
 				victims = slices.DeleteFunc(victims, rec.hasLayer)
 			}
 		}

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shepherd-project/shepherd/agent/host/disks"
+	"github.com/shepherd-project/shepherd/agent/image/imageformat"
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
@@ -128,7 +129,7 @@ func TestLayersCostWhatTheyMay(t *testing.T) {
 }
 
 func TestZstdWindowIsBounded(t *testing.T) {
-	w, err := zstd.NewWriter(nil, zstd.WithWindowSize(2*maxWindow), zstd.WithSingleSegment(false))
+	w, err := zstd.NewWriter(nil, zstd.WithWindowSize(2*imageformat.MaxWindow), zstd.WithSingleSegment(false))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -21,12 +21,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/google/go-containerregistry/pkg/name"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"golang.org/x/sys/unix"
 
+	"github.com/shepherd-project/shepherd/agent/image/imageformat"
 	"github.com/shepherd-project/shepherd/agent/image/internal/distribution"
 )
 
@@ -42,14 +42,10 @@ var (
 	ErrRefused = errors.New("the registry refuses the image")
 	// ErrRateLimited is part of the error when the registry has asked the node to come back later.
 	ErrRateLimited = distribution.ErrCooldown
-	// ErrInvalidReference is returned for a reference that cannot be parsed.
-	ErrInvalidReference = errors.New("invalid image reference")
-	// ErrArchive is returned for an archive or layer that is damaged,
-	// truncated or tries to reach outside of itself.
-	ErrArchive = errors.New("bad image archive")
-	// ErrDigest is returned when content does not have the digest it is
-	// named by.
-	ErrDigest = errors.New("digest mismatch")
+	// These are the errors of package imageformat.
+	ErrInvalidReference = imageformat.ErrInvalidReference
+	ErrArchive          = imageformat.ErrArchive
+	ErrDigest           = imageformat.ErrDigest
 )
 
 // blame says that the archive is at fault, unless err names another cause.
@@ -89,6 +85,10 @@ type Image struct {
 	Size int64
 	// Devices is how many device nodes were left out of it.
 	Devices int
+	// Architecture is that of the CPU for which it is built. It may be "".
+	Architecture string
+	// Displaced are the unused builds that have given way to it at its namespace's quota. Only Receive sets it.
+	Displaced []string
 }
 
 // RepoDigest returns the reference by digest that a pod's status shows.
@@ -97,23 +97,8 @@ func (i *Image) RepoDigest() string {
 	if err != nil {
 		return i.Digest
 	}
-	return familiar(ref.Context().Name()) + "@" + i.Digest
+	return imageformat.Familiar(ref.Context().Name()) + "@" + i.Digest
 }
 
-// Normalize returns the full form of a reference: "web" becomes
-// "docker.io/library/web:latest".
-func Normalize(ref string) (string, error) {
-	parsed, err := name.ParseReference(ref)
-	if err != nil {
-		return "", fmt.Errorf("%w %q: %w", ErrInvalidReference, ref, err)
-	}
-	return familiar(parsed.Name()), nil
-}
-
-// familiar gives Docker Hub the name that everybody writes.
-func familiar(s string) string {
-	if rest, ok := strings.CutPrefix(s, "index.docker.io/"); ok {
-		return "docker.io/" + rest
-	}
-	return s
-}
+// Normalize returns the full form of a reference.
+func Normalize(ref string) (string, error) { return imageformat.Normalize(ref) }

@@ -97,7 +97,7 @@ func layoutTar(t *testing.T, ref string, img v1.Image) []byte {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := p.AppendImage(img, layout.WithAnnotations(map[string]string{annotationRefName: ref})); err != nil {
+	if err := p.AppendImage(img, layout.WithAnnotations(map[string]string{"org.opencontainers.image.ref.name": ref})); err != nil {
 		t.Fatal(err)
 	}
 	var buf bytes.Buffer

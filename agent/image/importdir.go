@@ -53,7 +53,7 @@ func (s *Store) importFile(ctx context.Context, base string) ([]*Image, error) {
 	if old, ok := t.Imported[base]; ok && old.Size == mark.Size && old.ModTime == mark.ModTime {
 		return nil, nil
 	}
-	images, err := s.Import(ctx, f)
+	images, err := s.ImportIf(ctx, f, func(_, _ string) error { return nil })
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
 	}

@@ -33,7 +33,7 @@ func (r *record) isPublic() bool {
 func (src *source) buildAccess(namespace string) (access, error) {
 	if len(src.refs) != 1 || !isOwnedBy(src.refs[0], namespace) || imported.ParseName(src.refs[0]).Digest != src.digest() {
 		return access{}, fmt.Errorf("%w %q: names under %s are for the imports of namespaces: "+
-			"use `sheepctl image import --all-nodes -n NAMESPACE FILE`", ErrInvalidReference, src.refs, wire.LocalRegistry)
+			"use `sheepctl image import -n NAMESPACE FILE`", ErrInvalidReference, src.refs, wire.LocalRegistry)
 	}
 	return access{namespace: namespace, grants: []string{wire.NamespaceGrant(namespace)}}, nil
 }
@@ -108,7 +108,7 @@ func (s *Store) UseBuild(use BuildUse, build string) (*Image, error) {
 	if !found || !isOwnedBy(build, use.Namespace) {
 		return nil, fmt.Errorf("%w: %s", ErrNotPresent, build)
 	}
-	if name := workloadName(full, use.Workload); !slices.Contains(rec.Workloads, name) {
+	if name := workloadName(full, use.Workload); !slices.Contains(rec.Workloads, name) || rec.Use == imported.Unused {
 		// A full disk must not stop the pod.
 		if err := s.refs.update(func(t *table) error { t.moveWorkload(name, build); return nil }); err != nil {
 			s.logger.Warn("a workload's build is not recorded, so its next start may need a server", "image", build, "error", err)
@@ -124,6 +124,9 @@ func (t *table) moveWorkload(name, to string) {
 		rec.Workloads = slices.DeleteFunc(slices.Clone(rec.Workloads), func(other string) bool { return other == name })
 		if ref == to {
 			rec.Workloads = appendNew(rec.Workloads, []string{name})
+			if rec.Use == imported.Unused {
+				rec.Use = imported.Spare
+			}
 		}
 		t.Refs[ref] = rec
 	}

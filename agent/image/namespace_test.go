@@ -10,16 +10,19 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/shepherd-project/shepherd/agent/host/diskspace"
+	"github.com/shepherd-project/shepherd/agent/image/imageformat"
 	"github.com/shepherd-project/shepherd/api/wire/imported"
 )
 
 // contentOf returns an image as a client reads it.
 func contentOf(t *testing.T, layers ...[]byte) imported.Content {
 	t.Helper()
-	archive, err := OpenArchive(t.Context(), bytes.NewReader(dockerTar(t, "web:1", imageOf(t, layers...))))
+	archive, err := imageformat.OpenArchive(t.Context(), bytes.NewReader(dockerTar(t, "web:1", imageOf(t, layers...))))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -217,6 +220,51 @@ func TestNamespaceCannotFillTheDisk(t *testing.T) {
 	if _, err := s.Copy(t.Context(), request); err != nil {
 		t.Errorf("after a removal: %v", err)
 	}
+	checkUnusedBuildsGiveWay(t, s, sized)
+}
+
+// checkUnusedBuildsGiveWay takes a store with a quota of about 4 MB.
+func checkUnusedBuildsGiveWay(t *testing.T, s *Store, sized func(name string, megabytes int) []byte) {
+	uses, builds := map[string]imported.Use{}, map[string]string{}
+	for i, name := range []string{"weekly", "old", "recent"} { // the first ran longest ago
+		c := contentOf(t, sized(name, 1))
+		builds[name] = buildOf("team", c)
+		uses[builds[name]] = imported.Unused
+		ran := time.Now().Add(time.Duration(i-10) * time.Hour)
+		if err := errors.Join(receive(t, s, "team", c, 0), os.Chtimes(s.blobPath(c.Manifest), ran, ran)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	uses[builds["weekly"]] = imported.Kept
+	if err := s.SetUses(uses); err != nil {
+		t.Fatal(err)
+	}
+	want := func(when, names string) {
+		t.Helper()
+		for name, build := range builds {
+			if _, err := s.Lookup(build); (err == nil) != strings.Contains(names, name) {
+				t.Errorf("%s, the node must have %s: %s: %v", when, names, name, err)
+			}
+		}
+	}
+	if err := receive(t, s, "team", contentOf(t, sized("large", 3)), 0); !errors.Is(err, ErrQuota) {
+		t.Errorf("an image that fits only without one in use: %v", err)
+	}
+	want("after a refusal", "weekly old recent")
+	if err := receive(t, s, "team", contentOf(t, sized("new", 1)), 0); err != nil {
+		t.Fatal(err)
+	}
+	want("at the quota", "weekly recent")
+
+	needed := Needed{Layers: func() ([]string, error) { return nil, nil }}
+	unused, err := s.Unused(t.Context(), needed)
+	if err == nil {
+		_, err = s.Collect(t.Context(), needed, append(unused, diskspace.Kept{Name: builds["weekly"]}))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	want("on a full disk", "weekly")
 }
 
 func TestQuotaOfAFullDisk(t *testing.T) {

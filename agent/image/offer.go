@@ -96,7 +96,9 @@ func (s *Store) SendBlob(w io.Writer, ref, digest, blob string) error {
 		if !partOfImage {
 			continue
 		}
-		s.touch(rec.Manifest)
+		if rec.Pulled { // imports give way in the order of their last runs
+			s.touch(rec.Manifest)
+		}
 		return s.writeBlob(w, rec, blob)
 	}
 	return fmt.Errorf("%w: %s with the blob %.80s", ErrNotPresent, full, blob)

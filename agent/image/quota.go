@@ -1,17 +1,22 @@
 package image
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"os"
 	"slices"
+	"sort"
+	"time"
 
 	"github.com/shepherd-project/shepherd/agent/host/disks"
 	"github.com/shepherd-project/shepherd/agent/host/diskspace"
 	"github.com/shepherd-project/shepherd/agent/host/tree"
 	"github.com/shepherd-project/shepherd/api/base/input"
+	"github.com/shepherd-project/shepherd/api/wire/imported"
 )
 
 // ErrQuota is returned for an image that does not fit into its namespace's part of the disk.
@@ -21,11 +26,13 @@ var ErrQuota = errors.New("the namespace's images would exceed their quota on th
 const quotaDivisor = 10
 
 // quota is what a namespace's builds may occupy on this disk. It counts unpacked layers, each once, and nothing that
-// an image declares. Not safe for concurrent use.
+// an image declares. Unused builds count as free, and give way only to an image that is complete and then fits.
+// Not safe for concurrent use.
 type quota struct {
 	namespace   string
 	limit, used tree.Usage
 	taken       tree.Usage // by the image that is arriving
+	displaced   []string   // the unused builds that have given way to it
 }
 
 // quotaOf returns the limit for one resource of a disk. On a nearly full disk a namespace gets only half of what the
@@ -43,7 +50,11 @@ func (s *Store) newQuota(ctx context.Context, namespace string) (*quota, error) 
 		return nil, err
 	}
 	q := &quota{namespace: namespace}
-	if q.used, err = s.usageOf(ctx, t.buildsOf(namespace)); err != nil {
+	if q.used, err = s.usageOf(ctx, t.buildsOf(namespace, s.unusedBuilds(t, namespace))); err != nil {
+		return nil, err
+	}
+	all, err := s.usageOf(ctx, t.buildsOf(namespace, nil))
+	if err != nil {
 		return nil, err
 	}
 	disk, err := disks.Measure(s.cfg.Dir)
@@ -51,9 +62,9 @@ func (s *Store) newQuota(ctx context.Context, namespace string) (*quota, error) 
 		return nil, err
 	}
 	// The namespace's own unused images are in both sums.
-	reclaimable := diskspace.Excess(s.cfg.Disks.Reclaimable(ctx, s.cfg.Dir), q.used)
+	reclaimable := diskspace.Excess(s.cfg.Disks.Reclaimable(ctx, s.cfg.Dir), all)
 	limit := func(r diskspace.Resource) int64 {
-		return quotaOf(r.Of(disk.Total), r.Of(disk.Free.Add(reclaimable)), disk.Levels(r).Reserve, r.Of(q.used))
+		return quotaOf(r.Of(disk.Total), r.Of(disk.Free.Add(reclaimable)), disk.Levels(r).Reserve, r.Of(all))
 	}
 	q.limit = tree.Usage{Bytes: limit(diskspace.Bytes), Files: limit(diskspace.Inodes)}
 	return q, nil
@@ -75,31 +86,61 @@ func (q *quota) check(total tree.Usage) error {
 	default:
 		return nil
 	}
-	return fmt.Errorf("%w: they use %s without this one. Make the image smaller, or remove others: see `sheepctl image list -n %s`",
+	return fmt.Errorf("%w: those in use have %s without this one. Make the image smaller, or remove others: see `sheepctl image list -n %s`",
 		ErrQuota, usage, q.namespace)
 }
 
 // checkQuota decides on a complete image. Another one may have arrived beside it, and it may share a public image's layers.
+// It removes from the table the unused builds whose space the image needs.
 func (s *Store) checkQuota(ctx context.Context, t *table, src *source, rec record, staged map[string]string) error {
 	if stored, found := t.Refs[src.refs[0]]; found && stored.Manifest == rec.Manifest {
 		return nil
 	}
 	// The quota has counted the staged layers already. Another namespace may have the same ones in the store.
 	rec.Layers = slices.DeleteFunc(slices.Clone(rec.Layers), func(diff string) bool { return staged[diff] != "" })
-	total, err := s.usageOf(ctx, append(t.buildsOf(src.namespace), rec))
-	if err != nil {
-		return err
-	}
 	metadata := len(src.manifest) + len(src.config)
 	for _, index := range src.indexes {
 		metadata += len(index)
 	}
-	return src.quota.check(total.Add(src.quota.taken).Add(tree.Usage{Bytes: int64(metadata)}))
+	checkWithout := func(refs []string) error {
+		total, err := s.usageOf(ctx, append(t.buildsOf(src.namespace, refs), rec))
+		if err != nil {
+			return err
+		}
+		return src.quota.check(total.Add(src.quota.taken).Add(tree.Usage{Bytes: int64(metadata)}))
+	}
+	unused := s.unusedBuilds(t, src.namespace)
+	if err := checkWithout(unused); err != nil {
+		return err
+	}
+	chosen := unused[:sort.Search(len(unused), func(n int) bool { return checkWithout(unused[:n]) == nil })]
+	for i := len(chosen) - 1; i >= 0; i-- { // spare each one that the sum does not need
+		if others := slices.Delete(slices.Clone(chosen), i, i+1); checkWithout(others) == nil {
+			chosen = others
+		}
+	}
+	for _, ref := range chosen {
+		delete(t.Refs, ref)
+	}
+	src.quota.displaced = chosen
+	return nil
 }
 
-func (t *table) buildsOf(namespace string) (builds []record) {
+// unusedBuilds returns those of a namespace that nothing names. The one that ran longest ago is first.
+func (s *Store) unusedBuilds(t *table, namespace string) []string {
+	now := time.Now()
+	idle := map[string]time.Duration{}
 	for ref, rec := range t.Refs {
-		if isOwnedBy(ref, namespace) {
+		if isOwnedBy(ref, namespace) && rec.Use == imported.Unused {
+			idle[ref] = s.idle(rec, now)
+		}
+	}
+	return slices.SortedFunc(maps.Keys(idle), func(a, b string) int { return cmp.Or(cmp.Compare(idle[b], idle[a]), cmp.Compare(a, b)) })
+}
+
+func (t *table) buildsOf(namespace string, except []string) (builds []record) {
+	for ref, rec := range t.Refs {
+		if isOwnedBy(ref, namespace) && !slices.Contains(except, ref) {
 			builds = append(builds, rec)
 		}
 	}

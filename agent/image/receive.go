@@ -58,6 +58,7 @@ func (s *Store) Receive(ctx context.Context, delivery imported.Delivery, parts *
 	img, err := s.Lookup(delivery.Build)
 	if err == nil {
 		s.touch(img.Digest)
+		img.Displaced = src.quota.displaced
 	}
 	return img, err
 }

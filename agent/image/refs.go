@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shepherd-project/shepherd/api/base/atomicfile"
+	"github.com/shepherd-project/shepherd/api/wire/imported"
 )
 
 // refsVersion is the version of refs.json that this code writes.
@@ -38,6 +39,8 @@ type record struct {
 	Grants []string `json:"grants,omitempty"`
 	// Workloads know the image by a tag that it does not have here; see workloadName.
 	Workloads []string `json:"workloads,omitempty"`
+	// Use is what a server has last said about an import.
+	Use imported.Use `json:"use,omitempty"`
 }
 
 // blobs returns the digests of the image's files in the blobs directory.
@@ -69,6 +72,9 @@ func (r record) after(old record) record {
 		return r
 	}
 	r.Devices = max(r.Devices, old.Devices)
+	if old.Use == imported.Kept {
+		r.Use = old.Use
+	}
 	r.Grants, r.Workloads = mergeGrants(old.Grants, r.Grants), appendNew(old.Workloads, r.Workloads)
 	if r.Index == "" {
 		r.Index, r.Nested = old.Index, old.Nested

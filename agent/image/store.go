@@ -152,6 +152,7 @@ func (s *Store) open(full string, rec record) (*Image, error) {
 		return nil, fmt.Errorf("image %s: %w", full, err)
 	}
 	img := &Image{Ref: full, Digest: rec.Manifest, ID: rec.Config, Config: cf.Config, Size: rec.Size, Devices: rec.Devices}
+	img.Architecture = cf.Architecture()
 	for _, diff := range slices.Backward(rec.Layers) {
 		path, err := s.layerPath(diff)
 		if err != nil {

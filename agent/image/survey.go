@@ -15,6 +15,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/host/disks"
 	"github.com/shepherd-project/shepherd/agent/host/diskspace"
 	"github.com/shepherd-project/shepherd/agent/host/tree"
+	"github.com/shepherd-project/shepherd/agent/image/imageformat"
 )
 
 // ErrSendAgain ends an import that has only made space for its archive. The same import then succeeds.
@@ -138,7 +139,7 @@ func (v *survey) pinStored(diff string) (bool, error) {
 func (v *survey) measure(layer io.Reader) (diff string, size int64, err error) {
 	b := v.store.newBudget(v.budget.ctx)
 	b.isDry = true
-	plain, closePlain, err := decompress(layer)
+	plain, closePlain, err := imageformat.Decompress(layer)
 	if err != nil {
 		return "", 0, err
 	}

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shepherd-project/shepherd/agent/host/tree"
+	"github.com/shepherd-project/shepherd/agent/image/imageformat"
 	"github.com/shepherd-project/shepherd/agent/image/internal/recipe"
 )
 
@@ -37,7 +38,7 @@ const (
 // plain tar and how many device nodes were left out. Nothing lands outside; see
 // unpacker. recorder may be nil.
 func unpackLayer(r io.Reader, dir string, b *budget, recorder *recipe.Recorder) (diffID string, devices int, err error) {
-	plain, closePlain, err := decompress(b.read(r))
+	plain, closePlain, err := imageformat.Decompress(b.read(r))
 	if err != nil {
 		return "", 0, err
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/agent/host/diskspace"
 	"github.com/shepherd-project/shepherd/agent/host/tree"
+	"github.com/shepherd-project/shepherd/api/wire/imported"
 )
 
 // Unused lists these beside the references, none of which has a space.
@@ -32,8 +33,8 @@ const (
 	pinPrefix = "needs-"
 )
 
-// Unused lists what no pod needs, for the owner of the disk. Each image has the layers that its removal frees if the
-// pulled images go first, and within each kind the least recently used.
+// Unused lists what no pod needs and no server wants kept, for the owner of the disk. Each image has the layers that its
+// removal frees if the pulled images go first, and within each kind the least recently used.
 func (s *Store) Unused(ctx context.Context, needed Needed) ([]diskspace.Kept, error) {
 	unlock, err := s.gc.lock(ctx, "")
 	if err != nil {
@@ -89,11 +90,7 @@ func (s *Store) idleImages(t *table, users *layerUsers) (idle []diskspace.Kept) 
 		if !slices.ContainsFunc(rec.Layers, func(diff string) bool { return !users.needed[hexOf(diff)] }) {
 			continue
 		}
-		var lastUsed time.Time
-		if info, err := os.Stat(s.blobPath(rec.Manifest)); err == nil {
-			lastUsed = info.ModTime()
-		}
-		k := diskspace.Kept{Kind: diskspace.PulledImage, Name: ref, Age: now.Sub(lastUsed).Abs()}
+		k := diskspace.Kept{Kind: diskspace.PulledImage, Name: ref, Age: s.idle(rec, now)}
 		if !rec.Pulled {
 			k.Kind, k.OnlyForRequests = diskspace.ImportedImage, isReceiving
 		}
@@ -127,6 +124,9 @@ func (s *Store) layerUsers(t *table, needed Needed) (*layerUsers, error) {
 	for _, rec := range t.Refs {
 		for _, diff := range rec.Layers {
 			u.images[hexOf(diff)]++
+			if rec.Use == imported.Kept {
+				u.needed[hexOf(diff)] = true
+			}
 		}
 	}
 	u.present, err = namesExcept(filepath.Join(s.cfg.Dir, "layers"), nil)

@@ -14,6 +14,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/shepherd-project/shepherd/api/apiserver/internal/authn"
+	"github.com/shepherd-project/shepherd/api/apiserver/internal/imports"
 	"github.com/shepherd-project/shepherd/api/apiserver/internal/request"
 	"github.com/shepherd-project/shepherd/api/base/loop"
 	"github.com/shepherd-project/shepherd/api/resource"
@@ -26,7 +27,7 @@ import (
 // at most half of what the others leave.
 const maxNamespaceImports = 32
 
-// ImageCollection is the leader's loop that removes the imports which nothing names.
+// ImageCollection is the leader's loop that keeps two copies of the imports in use, and removes what no catalog has.
 func (s *Server) ImageCollection(term uint64) loop.Loop { return s.namespaceImages.Collection(term) }
 
 // handleNamespaceImages serves namespaces/NAME/images; package imported has the protocol.
@@ -47,9 +48,17 @@ func (s *Server) handleNamespaceImages(w http.ResponseWriter, r *http.Request, i
 		names := info.Query[wire.ImageParamName]
 		return names, s.namespaceImages.Remove(r.Context(), view, namespace, names)
 	}
+	caller := imports.Caller{User: user, Namespace: namespace, From: info.Query.Get(imported.ParamFrom)}
+	if caller.From != "" {
+		source := info
+		source.Verb, source.Name, source.Namespace = "create", caller.From, caller.From
+		if err := s.authz.Authorize(view, authn.FromContext(r.Context()), source); err != nil {
+			return nil, err
+		}
+	}
 	step := info.Query.Get(imported.ParamStep)
 	if step == imported.StepSend {
-		return s.sendBuild(w, r, info, view)
+		return s.sendBuild(w, r, info, view, caller)
 	}
 	if step == imported.StepRestore {
 		return struct{}{}, s.restoreImages(w, r, info, view)
@@ -60,7 +69,7 @@ func (s *Server) handleNamespaceImages(w http.ResponseWriter, r *http.Request, i
 	}
 	switch step {
 	case imported.StepPlan:
-		return s.namespaceImages.Plan(r.Context(), view, namespace, release)
+		return s.namespaceImages.Plan(r.Context(), view, caller, release)
 	case imported.StepTag:
 		var images []wire.ImportedImage
 		for _, name := range slices.Sorted(maps.Keys(release.Tags)) {
@@ -104,13 +113,15 @@ func (s *Server) restoreImages(w http.ResponseWriter, r *http.Request, info requ
 	return s.namespaceImages.Restore(r.Context(), view, info.Name, restoration)
 }
 
-func (s *Server) sendBuild(w http.ResponseWriter, r *http.Request, info request.Info, view *fsm.View) (result wire.ImageImport, err error) {
+func (s *Server) sendBuild(w http.ResponseWriter, r *http.Request, info request.Info, view *fsm.View, caller imports.Caller) (
+	result imported.Shipped, err error,
+) {
 	_, params, err := mime.ParseMediaType(r.Header.Get("Content-Type"))
 	if err != nil || params["boundary"] == "" {
 		return result, apierrors.NewBadRequest("the upload is no multipart body: use `sheepctl image import`")
 	}
 	err = s.receiveUpload(w, r, info, func(ctx context.Context, body io.Reader) (err error) {
-		result, err = s.namespaceImages.Send(ctx, view, info.Name, authn.FromContext(ctx).User, body, params["boundary"])
+		result, err = s.namespaceImages.Send(ctx, view, caller, body, params["boundary"])
 		return err
 	})
 	auditImages(w, result.Images)

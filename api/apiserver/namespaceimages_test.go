@@ -38,6 +38,12 @@ func TestImagesOfANamespaceNeedItsRole(t *testing.T) {
 		{"user:reader", "GET", "default/images", "", 200, "[]"},
 		{"user:reader", "POST", "default/images?step=plan", own, 403, "namespaces/images"},
 		{"user:reader", "DELETE", "default/images?image=x", "", 403, "namespaces/images"},
+		{"user:reader", "POST", "default/images?step=export&image=cluster.local/default/web:1", "", 403, "namespaces/images"},
+		{"user:reader", "GET", "default/images?step=export&image=cluster.local/default/web:1", "", 200, "[]"},
+		{"user:ci", "POST", "default/images?step=export&image=cluster.local/kube-system/web:1", "", 404, "has no image"},
+		{"user:ci", "POST", "kube-system/images?step=export&image=cluster.local/kube-system/web:1", "", 403, "namespaces/images"},
+		{"user:ci", "POST", "default/images?step=plan&from=kube-system", own, 403, "kube-system"},
+		{"user:ci", "POST", "default/images?step=send&from=kube-system", "x", 403, "kube-system"},
 		{"node:n1", "GET", "default/images", "", 403, ""},
 		{"node:n1", "POST", "default/images?step=tag", own, 403, ""},
 		{"admin", "GET", "none/images", "", 404, "not found"},
@@ -48,6 +54,7 @@ func TestImagesOfANamespaceNeedItsRole(t *testing.T) {
 		f.want(f.as("user:ci", method, "/api/v1/nodes/n1/images", "", ""), 403, "nodes/images")
 		f.want(f.as("node:n1", method, "/api/v1/nodes/n1/images", "", ""), 403, "")
 	}
+	f.want(f.as("user:ci", "POST", "/api/v1/nodes/n1/images?step=export&image=web:1", "", ""), 403, "nodes/images")
 	f.want(f.do("POST", imports.PathChange, "", "{}"), 405, "")
 }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/apiserver/internal/tunnel"
 	"github.com/shepherd-project/shepherd/api/base/input"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/imported"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -36,6 +37,10 @@ func (s *Server) serveImages(w http.ResponseWriter, r *http.Request, info reques
 	if info.Kind.Resource == "namespaces" {
 		handle = s.handleNamespaceImages
 		info.Namespace = info.Name // a refusal then names the namespace in which the role is missing
+	}
+	if info.Verb == "create" && info.Query.Get(imported.ParamStep) == imported.StepExport {
+		s.serveImageExport(w, r, info)
+		return
 	}
 	result, err := handle(w, r, info)
 	var body []byte

@@ -91,3 +91,23 @@ func TestImageCopy(t *testing.T) {
 	get("node:asker", "with/images?image=db:1&recorded=true", 403, "has no image")
 	get("admin", "with/images?image=web:1"+blob, 403, "only the pod's node")
 }
+
+func TestImportForAnotherCPUIsExplained(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	for name, cpu := range map[string]string{"pc": "amd64", "pi": "arm64"} {
+		node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}}
+		if node.Status.NodeInfo.Architecture = cpu; name == "pi" {
+			node.Status.Images = []corev1.ContainerImage{{Names: []string{"docker.io/library/web:1", "docker.io/library/web@sha256:1"}}}
+		}
+		f.put(node)
+	}
+	f.put(&corev1.ConfigMap{
+		ObjectMeta: metav1.ObjectMeta{Namespace: wire.ImportRecordNamespace, Name: wire.ImportRecordName},
+		Data:       map[string]string{wire.ImportRecordKey: "docker.io/library/web:1@sha256:1\n"},
+	})
+	spec := corev1.PodSpec{NodeName: "pc", Containers: []corev1.Container{{Name: "c", Image: "web:1"}}}
+	f.put(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web"}, Spec: spec})
+	response := f.as("node:pc", "GET", "/api/v1/namespaces/default/pods/web/images?image=web:1", "", "")
+	f.want(response, 409, "only nodes with an arm64 CPU have the image, and node pc has an amd64 CPU")
+}

@@ -16,18 +16,16 @@ import (
 	"github.com/shepherd-project/shepherd/api/base/backoff"
 	"github.com/shepherd-project/shepherd/api/base/loop"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/resource/importlist"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/api/wire/imported"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/images"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/volumes"
 	"github.com/shepherd-project/shepherd/cluster/port"
-	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // imageTick is how often the leader looks whether the images are due.
 const imageTick = time.Second
-
-var importRecordKey = fsm.Key{Resource: "configmaps", Namespace: wire.ImportRecordNamespace, Name: wire.ImportRecordName}
 
 // imageKeeper describes the present state for package images.
 func (s *Service) imageKeeper() (k images.Keeper, err error) {
@@ -49,12 +47,9 @@ func (s *Service) imageKeeper() (k images.Keeper, err error) {
 		ready := wire.HealthOf(node) == wire.NodeHealthy
 		k.Nodes = append(k.Nodes, images.Node{Name: node.Name, Architecture: node.Status.NodeInfo.Architecture, Ready: ready})
 	}
-	record, found, err := resource.Get[*corev1.ConfigMap](s.cfg.Decoder, view, importRecordKey.Resource, importRecordKey.Namespace, importRecordKey.Name)
-	if found {
-		for line := range strings.FieldsSeq(record.Data[wire.ImportRecordKey]) {
-			name, digest, _ := strings.Cut(line, "@")
-			k.Recorded[name] = digest
-		}
+	all, err := importlist.Read(view)
+	for _, i := range all {
+		k.Recorded[i.Stored()] = i.Digest
 	}
 	return k, err
 }
@@ -82,7 +77,7 @@ type imageSaver struct {
 // imageRound is the outcome of the last attempt.
 type imageRound struct {
 	term     uint64
-	record   uint64 // the last revision of the record of imports and of the catalogs
+	record   importlist.Version
 	next     time.Time
 	saved    time.Time // by the last attempt that succeeded, in cluster time
 	failures int
@@ -108,13 +103,7 @@ func (s *imageSaver) lead(_ uint64, stopCh <-chan struct{}) {
 }
 
 func (s *imageSaver) saveIfDue(ctx context.Context) (loop.Result, error) {
-	var record uint64
-	if o := s.cfg.Source.Store.View().Get(importRecordKey); o != nil {
-		record = o.Modified
-	}
-	for o := range s.cfg.Source.Store.View().List(imported.Resource, "") {
-		record = max(record, o.Modified)
-	}
+	record := importlist.VersionOf(s.cfg.Source.Store.View())
 	last := s.last.Load()
 	term, leads := s.leads()
 	due := term != last.term || record != last.record || !time.Now().Before(last.next)

@@ -4,7 +4,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/base/loop"
 )
 
-// collectImages removes the imports that nothing names while this server leads, until stopCh is closed.
+// collectImages looks after the imported images while this server leads, until stopCh is closed.
 func (srv *instance) collectImages(stopCh <-chan struct{}) {
 	runner, err := loop.NewRunner(srv.logger.Named("images"), srv.registry)
 	if err != nil {

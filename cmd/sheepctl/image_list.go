@@ -13,6 +13,7 @@ import (
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
 	"github.com/shepherd-project/shepherd/api/base/input"
+	"github.com/shepherd-project/shepherd/api/wire/access"
 	"github.com/shepherd-project/shepherd/api/wire/imported"
 	"github.com/shepherd-project/shepherd/cmd/internal/screen"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
@@ -93,7 +94,7 @@ func (s *imageScope) listNamespace(cmd *cobra.Command, output string) error {
 			age, users := duration.HumanDuration(max(time.Since(i.Imported), 0)), cmp.Or(imported.Some(i.UsedBy), "<none>")
 			t.Printf("%s\t%s\t%s\t%s", i.Name, input.FormatSize(i.Size), age, users)
 			if wide {
-				t.Printf("\t%s\t%s", i.User, i.Digest)
+				t.Printf("\t%s\t%s", access.ShortName(i.User), i.Digest)
 			}
 			t.Printf("\n")
 		}

@@ -54,9 +54,7 @@ func (s *imageScope) removeFromNamespace(cmd *cobra.Command, names []string) err
 		return errors.New("a namespace's image is removed from all nodes: leave out --nodes and --selector")
 	}
 	for i, name := range names {
-		if _, reserved := wire.ImageOwner(name); !reserved {
-			names[i] = imported.NameIn(s.namespace, name)
-		}
+		names[i] = s.fullName(name)
 	}
 	if err := s.api.RemoveIn(cmd.Context(), s.namespace, names); err != nil {
 		return err

@@ -17,6 +17,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/host/disks"
 	"github.com/shepherd-project/shepherd/agent/image"
 	"github.com/shepherd-project/shepherd/agent/runtime"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/api/wire/imported"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/imagesend"
 )
@@ -125,10 +126,22 @@ func recordHere(ctx context.Context, dataDir string, digests map[string]string) 
 	return imagesend.Record(ctx, config, digests)
 }
 
-func archiveDigests(ctx context.Context, archive io.Reader) (map[string]string, error) {
-	return image.Inspect(ctx, archive)
-}
-
-func openArchive(ctx context.Context, archive io.Reader) (imageArchive, error) {
-	return image.OpenArchive(ctx, archive)
+// exportHere reads an import from this machine's image store.
+func exportHere(dataDir, name string) (imagesend.Export, error) {
+	store, err := existingImages(dataDir)
+	if err != nil {
+		return imagesend.Export{}, err
+	}
+	list, err := store.Imported()
+	if err != nil {
+		return imagesend.Export{}, err
+	}
+	for _, held := range list {
+		if wire.ShortImageName(held.Name) == wire.ShortImageName(name) {
+			blobs, sink := io.Pipe()
+			go func() { sink.CloseWithError(store.Export(sink, held.Name, held.Digest)) }()
+			return imagesend.Export{ID: held.ID, Blobs: blobs}, nil
+		}
+	}
+	return imagesend.Export{}, fmt.Errorf("this machine has no import of %s: see `sheepctl image list`, or add -n NAMESPACE", name)
 }

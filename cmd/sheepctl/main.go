@@ -52,6 +52,7 @@ func newCommand(absent error, args ...string) *cobra.Command {
 	checkBeforeWaiting(c, root, streams)
 	addFromToRun(c, root, streams)
 	explainRollbacks()
+	hideLibraryLogs(root)
 	root.Use = "sheepctl"
 	root.Version = version.Get().GitVersion
 	root.Short = "sheepctl controls a Shepherd cluster"

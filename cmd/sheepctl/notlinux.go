@@ -3,15 +3,14 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"io"
 
 	"github.com/spf13/cobra"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/imagesend"
 )
 
 // linuxOnly takes the place of a command that runs the agent's code.
@@ -28,10 +27,7 @@ func newNetworkCommand(*apiclient.Client, genericiooptions.IOStreams) *cobra.Com
 	return linuxOnly("network")
 }
 
-var (
-	errNoImageStore = errors.New("only Linux machines have an image store: give --namespace, --all-nodes, --nodes or --selector")
-	errNoArchives   = errors.New("only sheepctl for Linux reads image archives")
-)
+var errNoImageStore = errors.New("only Linux machines have an image store: give --namespace, --all-nodes, --nodes or --selector")
 
 func listHere(string, string, genericiooptions.IOStreams) error { return errNoImageStore }
 
@@ -41,6 +37,4 @@ func importHere(*cobra.Command, localImport, genericiooptions.IOStreams) error {
 	return errNoImageStore
 }
 
-func archiveDigests(context.Context, io.Reader) (map[string]string, error) { return nil, errNoArchives }
-
-func openArchive(context.Context, io.Reader) (imageArchive, error) { return nil, errNoArchives }
+func exportHere(string, string) (imagesend.Export, error) { return imagesend.Export{}, errNoImageStore }

@@ -35,7 +35,7 @@ func (f *fetch) own(ctx context.Context) (*image.Image, string, error) {
 	f.build, f.Digest = record.Build, imported.ParseName(record.Build).Digest
 	_, origin, err := f.findAndCopy(ctx, nil)
 	if errors.As(err, new(noSourceError)) {
-		return nil, "", fmt.Errorf("%w; import it again with `sheepctl image import --all-nodes -n %s FILE`", err, f.Namespace)
+		return nil, "", fmt.Errorf("%w; import it again with `sheepctl image import -n %s FILE`", err, f.Namespace)
 	}
 	if err != nil {
 		return nil, "", err

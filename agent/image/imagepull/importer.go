@@ -41,6 +41,7 @@ func (i *Importer) Register(mux *http.ServeMux) {
 	mux.HandleFunc("POST "+wire.PathImages, i.serveArchive)
 	mux.HandleFunc("POST "+imported.PathLayers, i.serveLayers)
 	mux.HandleFunc("POST "+imported.PathReceive, i.serveBuild)
+	mux.HandleFunc("POST "+imported.PathUses, i.serveUses)
 	mux.HandleFunc("DELETE "+imported.PathRemove, i.serveRemove)
 }
 
@@ -113,8 +114,25 @@ func (i *Importer) serveBuild(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	i.cfg.Puller.logger.Info("image imported through the API", "image", img.Ref)
+	if len(img.Displaced) > 0 {
+		i.cfg.Puller.logger.Info("unused imported images removed at their namespace's quota", "images", img.Displaced)
+		i.cfg.Puller.prune(r.Context())
+	}
 	i.cfg.OnImport()
-	i.respond(w, imported.Received{Manifest: img.Digest, Size: img.Size, Devices: img.Devices})
+	i.respond(w, imported.Received{Manifest: img.Digest, Size: img.Size, Devices: img.Devices, Removed: img.Displaced})
+}
+
+func (i *Importer) serveUses(w http.ResponseWriter, r *http.Request) {
+	var uses map[string]imported.Use
+	if err := json.NewDecoder(r.Body).Decode(&uses); err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	if err := i.cfg.Store.SetUses(uses); err != nil {
+		http.Error(w, err.Error(), http.StatusInternalServerError)
+		return
+	}
+	i.respond(w, struct{}{})
 }
 
 // serveRemove forgets imports. The layers of existing containers stay.

@@ -251,7 +251,7 @@ func (w *worker) seedOldSandbox(pod *corev1.Pod, sandbox *runtime.PodStatus) {
 			return s.Name == c.name
 		})
 		// The runtime does not list a failed start either.
-		c.oldSandbox = c.state == runtime.Exited && !listed && c.reason != reasonStartError
+		c.oldSandbox = c.state == runtime.Exited && !listed && !c.failedToStart()
 	}
 }
 

@@ -1,9 +1,12 @@
 package podsync
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	goruntime "runtime"
+	"syscall"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -13,6 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/podspec"
 	"github.com/shepherd-project/shepherd/agent/runtime"
 	"github.com/shepherd-project/shepherd/agent/runtime/apparmor"
+	"github.com/shepherd-project/shepherd/api/wire/imported"
 )
 
 // configRetry is how soon a container's configuration is tried again after something was missing.
@@ -141,7 +145,7 @@ func (w *worker) startContainer(ctx context.Context, pod *corev1.Pod, s podplan.
 		c.attempt = max(c.attempt, s.Attempt) // that attempt number is taken
 		return 10 * time.Millisecond
 	default:
-		w.startFailed(pod, s, c, began, err)
+		w.startFailed(pod, s, c, img, began, err)
 		return time.Millisecond
 	}
 	c.image = nil // the next attempt resolves the image again
@@ -158,14 +162,24 @@ func (w *worker) startContainer(ctx context.Context, pod *corev1.Pod, s podplan.
 
 const reasonStartError = "StartError"
 
+// failedToStart reports whether the container's last attempt has never run.
+func (c *containerState) failedToStart() bool {
+	return c.reason == reasonStartError || c.reason == imported.ReasonWrongArchitecture
+}
+
 // startFailed counts a failed start as an attempt that exited at once, so the same backoff applies.
-func (w *worker) startFailed(pod *corev1.Pod, s podplan.Start, c *containerState, began time.Time, err error) {
+func (w *worker) startFailed(pod *corev1.Pod, s podplan.Start, c *containerState, img *image.Image, began time.Time, err error) {
+	reason := reasonStartError
+	if errors.Is(err, syscall.ENOEXEC) && cmp.Or(img.Architecture, goruntime.GOARCH) != goruntime.GOARCH {
+		reason = imported.ReasonWrongArchitecture
+		err = fmt.Errorf("the image is built for %s, and node %s has an %s CPU: %w", img.Architecture, pod.Spec.NodeName, goruntime.GOARCH, err)
+	}
 	w.logger.Warn("container not started", "pod", pod.Namespace+"/"+pod.Name, "container", s.Container.Name, "error", err)
 	w.cfg.Events.Pod(pod, s.Container.Name, corev1.EventTypeWarning, "Failed", "Error: %v", err)
 	c.image = nil
 	c.beginAttempt(w.uid, s.Attempt, began)
 	w.cfg.SelfTest.Suspect()
-	c.markExited(128, 0, reasonStartError, err.Error(), time.Now())
+	c.markExited(128, 0, reason, err.Error(), time.Now())
 	c.backoff.Restarted() // never again at once: it would fail the same way
 }
 

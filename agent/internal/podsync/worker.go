@@ -380,7 +380,7 @@ func (w *worker) retryAfterRecovery() {
 	w.recoveries, w.sandboxAt = n, time.Time{}
 	w.sandboxRetry.Reset()
 	for _, c := range w.containers {
-		if c.reason == reasonStartError {
+		if c.failedToStart() {
 			c.backoff = podplan.Backoff{}
 		}
 	}

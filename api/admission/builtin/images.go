@@ -23,7 +23,7 @@ func checkImages(r *Request) error {
 		}
 		if !exists || !slices.Contains(slices.Collect(wire.ImagesOf(&old.Spec)), image) {
 			const text = "image %.300q is not of namespace %s, whose images begin with %s/%[2]s/: " +
-				"import it with `sheepctl image import --all-nodes -n %[2]s FILE`"
+				"import it with `sheepctl image import -n %[2]s FILE`"
 			return forbidden(r.Kind, pod, fmt.Errorf(text, image, pod.Namespace, wire.LocalRegistry))
 		}
 	}

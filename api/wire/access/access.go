@@ -75,3 +75,6 @@ func Expiry(binding metav1.Object) (time.Time, error) {
 	}
 	return start.Add(lifetime).Truncate(time.Second), nil
 }
+
+// ShortName returns the name that a grant's user was given, such as "alice". Any other user's name stays.
+func ShortName(user string) string { return strings.TrimPrefix(user, UserPrefix) }

@@ -23,6 +23,8 @@ const (
 	// PathBlobs responds to a GET with the input of Pack. wire.ImageParamName and
 	// wire.ImageParamDigest name the image.
 	PathBlobs = "/images/imported/blobs"
+	// PathUses takes a POST of a Use for each of some names of Held.
+	PathUses = "/images/imported/uses"
 )
 
 // ParamRecorded in a node's request for a pod's images subresource asks for a Record. A server
@@ -49,7 +51,22 @@ type Held struct {
 	ID
 	// Unsendable says that an earlier release stored the image, without what it takes to send it.
 	Unsendable bool `json:"unsendable,omitempty"`
+	Use        Use  `json:"use,omitempty"`
+	// Idle is the time since it last ran on the node, or else since its arrival. An agent of v0.11.0 reports none.
+	Idle time.Duration `json:"idleNanos,omitempty"`
 }
+
+// Use is what the servers have told a node about its copy of an import. A node sees only its own pods.
+type Use string
+
+const (
+	// Spare is a copy that gives way when the disk needs the space: other nodes keep the image, or nothing is known.
+	Spare Use = ""
+	// Kept is one of the two copies that stay, because something names the image.
+	Kept Use = "kept"
+	// Unused is an image that nothing names. It also gives way to another image of its namespace, at the quota.
+	Unused Use = "unused"
+)
 
 // Image is an imported image that a node or a backup has.
 type Image struct {

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 	"mime/multipart"
+
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // A namespace's images are the subresource /api/v1/namespaces/NAME/images. GET responds with a list of Listed, and
@@ -16,9 +18,13 @@ import (
 const (
 	ParamStep = "step"
 	StepPlan  = "plan" // takes a Release, and responds with a Plan
-	StepSend  = "send" // takes a multipart body that begins with a Shipment, and responds with a wire.ImageImport
+	StepSend  = "send" // takes a multipart body that begins with a Shipment, and responds with a Shipped
 	StepTag   = "tag"  // takes a Release, and responds with a list of Move
 )
+
+// ParamFrom names another namespace in StepPlan and StepSend, whose layers then need no upload either. It needs the
+// permission to import there.
+const ParamFrom = "from"
 
 // These paths are on an agent.
 const (
@@ -76,6 +82,13 @@ type Shipment struct {
 	Holders map[string][]string `json:"holders,omitempty"`
 }
 
+// Shipped is a build that a node has stored.
+type Shipped struct {
+	wire.ImageImport
+	// Removed are the unused images that have given way to it, on that node or in the catalog.
+	Removed []string `json:"removed,omitempty"`
+}
+
 // Access names the layers that a namespace may use without sending them: those of Builds, and those of public images.
 type Access struct {
 	Builds []string `json:"builds"`
@@ -98,19 +111,24 @@ type Received struct {
 	Manifest string `json:"manifest"`
 	Size     int64  `json:"size"`
 	Devices  int    `json:"devices,omitempty"` // device nodes that were left out
+	// Removed are the Unused builds that have given way to it.
+	Removed []string `json:"removed,omitempty"`
 }
 
 // Listed is an image of a namespace.
 type Listed struct {
 	Item
-	// UsedBy are the objects that name it, as KIND/NAME. Without any it is collected.
+	// UsedBy are the objects that name it, as KIND/NAME. Without any, it gives way at a limit.
 	UsedBy []string `json:"usedBy"`
 }
 
 // Content is an image of an archive, for one architecture.
 type Content struct {
-	Names  []string
-	Digest string
+	Names []string
+	// Digest is that of the outermost index, or else Manifest.
+	Digest, Manifest string
+	// Architecture is what its configuration names.
+	Architecture string
 	// Metadata has the indexes, the manifest and the configuration, by digest.
 	Metadata map[string][]byte
 	Layers   []Layer

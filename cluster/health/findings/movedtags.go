@@ -10,7 +10,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/wire"
-	"github.com/shepherd-project/shepherd/api/wire/imported"
 )
 
 // ImageSubject is the subject of a change that moves an imported tag.
@@ -49,8 +48,8 @@ func checkMovedTags(v *view, out *results) {
 
 func runsOfImports(v *view) map[tagUse][]tagRun {
 	recorded := map[string]bool{}
-	for name := range imported.RecordedDigests(v.ImportedImages) {
-		recorded[wire.ShortImageName(name)] = true
+	for _, i := range v.imports() {
+		recorded[wire.ShortImageName(i.Name().String())] = true
 	}
 	architectures := map[string]string{}
 	for _, n := range v.Nodes {

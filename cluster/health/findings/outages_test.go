@@ -22,6 +22,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/imported"
 )
 
 func decode[T any](t *testing.T, objects ...string) (all []*T) {
@@ -166,6 +167,13 @@ func TestOutages(t *testing.T) {
 			s.Services = nil
 			s.Ingresses[0].Annotations, s.Probes[siteURL] = map[string]string{"nginx.ingress.kubernetes.io/permanent-redirect": "https://new.test"}, Probe{Code: 301}
 		}, "", ""},
+		"one that a namespace has imported": {func(s *State) {
+			item := imported.Item{Repository: "cluster.local/shop/web", Tag: "1", Digest: "sha256:ab"}
+			unused := imported.Item{Repository: item.Repository, Tag: "0", Digest: "sha256:cd"}
+			s.ImageCatalogs = map[string]imported.Catalog{"shop": {Items: []imported.Item{unused, item}}}
+			s.Nodes[0].Status.Images = []corev1.ContainerImage{{Names: []string{item.Build().String()}}, {Names: []string{unused.Build().String()}}}
+			s.Pods[0].Spec.Containers = []corev1.Container{{Image: item.Name().String()}}
+		}, "warning image image/cluster.local/shop/web:1", "node w0 has its only copy"},
 		"one that was imported on its node": {func(s *State) {
 			images(0)(s)
 			s.ImportedImages, s.Pods[0].Spec.Containers = "", []corev1.Container{{Image: "shop:1", ImagePullPolicy: corev1.PullNever}}

@@ -18,6 +18,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/volume/volumebackup"
 	"github.com/shepherd-project/shepherd/api/volume/volumemove"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/imported"
 	"github.com/shepherd-project/shepherd/cluster/health/findings/internal/workload"
 )
 
@@ -85,6 +86,9 @@ type State struct {
 	// Certificate returns the leaf of a TLS Secret, if it fits the key. An error of the API says that the
 	// Secret could not be read, and any other that it is unusable.
 	Certificate func(namespace, secret string) (*x509.Certificate, error)
+	// ImageCatalogs is by namespace. Only a server has it.
+	ImageCatalogs map[string]imported.Catalog
+
 	// ImportedImages is the value of wire.ImportRecordKey.
 	ImportedImages     string
 	RestoreUnconfirmed bool

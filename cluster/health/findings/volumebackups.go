@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"k8s.io/apimachinery/pkg/util/duration"
@@ -151,9 +150,8 @@ func judgeVolumeBackup(v *view, out *results, claim volumebackup.Claim) bool {
 // imagesWithoutBackup is for a cluster whose backups are meant to outlive its machines.
 func imagesWithoutBackup(v *view, out *results) {
 	var names []string
-	for line := range strings.FieldsSeq(v.ImportedImages) {
-		name, _, _ := strings.Cut(line, "@")
-		names = append(names, name)
+	for _, i := range v.imports() {
+		names = append(names, i.Name().String())
 	}
 	if len(names) > 0 {
 		out.about("images").add(Warning, "these imported images are in no backup: "+some(names), "run `sheepctl backup schedule --volumes`").

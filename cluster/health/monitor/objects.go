@@ -11,6 +11,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/resource/importlist"
+	"github.com/shepherd-project/shepherd/api/wire/imported"
 	"github.com/shepherd-project/shepherd/cluster/health/findings"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -21,6 +23,9 @@ type objects struct {
 	pass  uint64
 	cache map[cacheKey]*entry          // of the objects that are read by name
 	lists map[*findings.Input][]*entry // in the order of their keys
+
+	imports  importlist.Version // of catalogs
+	catalogs map[string]imported.Catalog
 }
 
 // cacheKey does not keep the stored bytes alive. A revision belongs to one version of one object.
@@ -74,6 +79,19 @@ func (o *objects) read(view *fsm.View, s *findings.State) {
 	for _, in := range inputs {
 		r.load(in)
 	}
+	r.loadCatalogs()
+}
+
+func (r reading) loadCatalogs() {
+	if version := importlist.VersionOf(r.view); version != r.imports {
+		catalogs, err := importlist.Catalogs(r.view)
+		if err != nil {
+			r.state.Missing["configmaps"] = err // which have the other kind of imports
+			return
+		}
+		r.imports, r.catalogs = version, catalogs
+	}
+	r.state.ImageCatalogs = r.catalogs
 }
 
 // readNodes leaves out a node that cannot be decoded. The report tells of that.

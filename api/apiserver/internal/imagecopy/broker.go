@@ -16,6 +16,7 @@
 package imagecopy
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -33,6 +34,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/apiserver/internal/fairqueue"
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/resource/importlist"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/api/wire/imported"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -121,9 +123,38 @@ func (b *Broker) Find(ctx context.Context, r Request) (wire.ImageSources, error)
 	}
 	choice, err := choose(q, witnesses)
 	if err != nil {
-		return choice, noSource(err)
+		return choice, noSource(cmp.Or(b.wrongArchitecture(r.Pod, q, witnesses), err))
 	}
 	return choice, nil
+}
+
+// wrongArchitecture explains an import that only nodes with another CPU have. It returns nil for any other image.
+func (b *Broker) wrongArchitecture(pod *corev1.Pod, q *question, witnesses []witness) error {
+	_, isImport := wire.ImageOwner(q.image)
+	if (!isImport && len(q.recorded) == 0) || slices.ContainsFunc(witnesses, func(w witness) bool { return len(w.offers) > 0 }) {
+		return nil
+	}
+	nodes, err := resource.List[*corev1.Node](b.cfg.Decoder, b.cfg.Store.View(), "nodes", "")
+	if err != nil {
+		return err
+	}
+	var own, other string
+	holders := map[string]bool{} // by architecture
+	for _, node := range nodes {
+		architecture := node.Status.NodeInfo.Architecture
+		if node.Name == pod.Spec.NodeName {
+			own = architecture
+		}
+		if listedDigest(node, wire.ShortImageName(q.image)) != "" {
+			holders[architecture], other = true, architecture
+		}
+	}
+	if other == "" || holders[own] {
+		return nil
+	}
+	const text = "only nodes with an %s CPU have the image, and node %s has an %s CPU: give the pod the nodeSelector %s: %[1]s, " +
+		"or build the image with `--platform linux/%[1]s,linux/%[3]s`"
+	return fmt.Errorf(text, other, pod.Spec.NodeName, own, corev1.LabelArchStable)
 }
 
 // Recorded says whether the pod's image is an import. It asks no node.
@@ -186,14 +217,11 @@ func (b *Broker) question(r Request) (*question, error) {
 
 // recorded returns the digests that an administrator has imported under a name.
 func (b *Broker) recorded(image string) (digests []string, err error) {
-	record, found, err := resource.Get[*corev1.ConfigMap](b.cfg.Decoder, b.cfg.Store.View(), "configmaps", wire.ImportRecordNamespace, wire.ImportRecordName)
-	if err != nil || !found {
-		return nil, err
-	}
-	for line := range strings.FieldsSeq(record.Data[wire.ImportRecordKey]) {
-		if name, digest, ok := strings.Cut(line, "@"); ok && wire.ShortImageName(name) == wire.ShortImageName(image) {
-			digests = append(digests, digest)
+	all, err := importlist.OfAdministrators(b.cfg.Store.View())
+	for _, i := range all {
+		if wire.ShortImageName(i.Stored()) == wire.ShortImageName(image) {
+			digests = append(digests, i.Digest)
 		}
 	}
-	return digests, nil
+	return digests, err
 }

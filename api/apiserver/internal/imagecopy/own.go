@@ -22,7 +22,7 @@ func (b *Broker) resolveOwn(r Request) (imported.Record, error) {
 	item, found := catalog.Find(name)
 	if !found {
 		const text = "namespace %s has not imported this image: see `sheepctl image list -n %[1]s`, " +
-			"or run `sheepctl image import --all-nodes -n %[1]s FILE`"
+			"or run `sheepctl image import -n %[1]s FILE`"
 		return imported.Record{Refusal: fmt.Sprintf(text, namespace)}, nil
 	}
 	return imported.Record{Recorded: true, Build: item.Build().String()}, nil

@@ -44,6 +44,10 @@ type change struct {
 	Remove  []imported.Name   `json:"remove,omitempty"`
 
 	Restoration *imported.Restoration `json:"restoration,omitempty"`
+
+	// Lost are unused items that no node has. Unused are those that give way in a full catalog, in their order.
+	Lost   []imported.Name `json:"lost,omitempty"`
+	Unused []imported.Name `json:"unused,omitempty"`
 }
 
 func refusal(code int32, reason metav1.StatusReason, format string, args ...any) error {
@@ -55,8 +59,13 @@ func conflict(format string, args ...any) error {
 	return refusal(http.StatusConflict, metav1.StatusReasonConflict, format, args...)
 }
 
+func unknownImage(namespace, image string) error {
+	const text = "namespace %s has no image %.300s: see `sheepctl image list -n %[1]s`"
+	return refusal(http.StatusNotFound, metav1.StatusReasonNotFound, text, namespace, image)
+}
+
 func tooMany(namespace string) error {
-	const text = "namespace %s may have %d imported images: remove some with `sheepctl image rm -n %[1]s NAME`"
+	const text = "namespace %s may have %d imported images, and too few of them are unused: see `sheepctl image list -n %[1]s`"
 	return refusal(http.StatusForbidden, metav1.StatusReasonForbidden, text, namespace, maxItems)
 }
 
@@ -83,8 +92,20 @@ func checkRelease(r *imported.Release, namespace string, catalog imported.Catalo
 }
 
 // apply changes a catalog, or refuses the whole change.
-func (c *change) apply(catalog *imported.Catalog, used uses, now time.Time) error {
-	before := len(catalog.Items)
+func (c *change) apply(catalog *imported.Catalog, used uses, now time.Time) (outcome, error) {
+	before := imported.Catalog{Items: slices.Clone(catalog.Items)}
+	if err := c.edit(catalog, used, now); err != nil {
+		return outcome{}, err
+	}
+	limit := max(maxItems, len(before.Items))
+	removed := c.giveWay(catalog, used, limit, now)
+	if len(catalog.Items) > limit {
+		return outcome{}, tooMany(c.Namespace)
+	}
+	return outcome{Moves: catalog.MovesSince(before), Removed: removed}, nil
+}
+
+func (c *change) edit(catalog *imported.Catalog, used uses, now time.Time) error {
 	if c.Stored != nil {
 		item := *c.Stored
 		item.Imported, item.User = now, c.User
@@ -108,9 +129,6 @@ func (c *change) apply(catalog *imported.Catalog, used uses, now time.Time) erro
 			}
 			catalog.Remove(item.Name())
 		}
-	}
-	if after := len(catalog.Items); after > maxItems && after > before {
-		return tooMany(c.Namespace)
 	}
 	return nil
 }
@@ -138,7 +156,12 @@ func (s *Service) Tag(ctx context.Context, view *fsm.View, namespace, user strin
 		return nil, err
 	}
 	r = imported.Release{Tags: r.Tags, Overwrite: r.Overwrite}
-	return s.forward(ctx, change{Namespace: namespace, UID: catalog.UID, User: user, Release: &r})
+	c := change{Namespace: namespace, UID: catalog.UID, User: user, Release: &r}
+	if err := s.planRemovals(ctx, &c, len(r.Tags), nil); err != nil {
+		return nil, err
+	}
+	result, err := s.forward(ctx, c)
+	return result.Moves, err
 }
 
 // Restore is imported.StepRestore.
@@ -183,8 +206,7 @@ func (s *Service) Remove(ctx context.Context, view *fsm.View, namespace string, 
 	for _, image := range images {
 		name := imported.ParseName(image)
 		if _, found := before.Find(name); !found {
-			const text = "namespace %s has no image %.300s: see `sheepctl image list -n %[1]s`"
-			return refusal(http.StatusNotFound, metav1.StatusReasonNotFound, text, namespace, image)
+			return unknownImage(namespace, image)
 		}
 		c.Remove = append(c.Remove, name)
 	}
@@ -198,10 +220,10 @@ func (s *Service) Remove(ctx context.Context, view *fsm.View, namespace string, 
 }
 
 // forward has the leader make a change.
-func (s *Service) forward(ctx context.Context, c change) (moves []imported.Move, err error) {
+func (s *Service) forward(ctx context.Context, c change) (result outcome, err error) {
 	body, err := json.Marshal(c)
 	if err != nil {
-		return nil, err
+		return result, err
 	}
 	req := &wire.Request{Method: http.MethodPost, Path: PathChange, Body: body}
 	if c.Restoration != nil {
@@ -209,24 +231,27 @@ func (s *Service) forward(ctx context.Context, c change) (moves []imported.Move,
 	}
 	resp, err := s.Consensus.Forward(ctx, req)
 	if err != nil {
-		return nil, apierrors.NewServiceUnavailable("the images may or may not have been changed; repeat the command: " + err.Error())
+		return result, apierrors.NewServiceUnavailable("the images may or may not have been changed; repeat the command: " + err.Error())
 	}
 	if resp.Status != http.StatusOK {
-		return nil, apierrors.NewServiceUnavailable("the leader has not changed the images: it is busy; repeat the command")
+		return result, apierrors.NewServiceUnavailable("the leader has not changed the images: it is busy; repeat the command")
 	}
-	var result outcome
 	if err := json.Unmarshal(resp.Body, &result); err != nil {
-		return nil, err
+		return result, err
 	}
 	if result.Refusal != nil {
-		return nil, &apierrors.StatusError{ErrStatus: *result.Refusal}
+		return result, &apierrors.StatusError{ErrStatus: *result.Refusal}
 	}
-	return result.Moves, nil
+	if len(result.Removed) > 0 {
+		s.Logger.Info("unused imported images have given way to a new one", "images", result.Removed)
+	}
+	return result, nil
 }
 
 // outcome is the leader's response to a change.
 type outcome struct {
 	Moves   []imported.Move `json:"moves"`
+	Removed []string        `json:"removed,omitempty"`
 	Refusal *metav1.Status  `json:"refusal,omitempty"`
 }
 
@@ -241,7 +266,7 @@ func (s *Service) HandleForwarded(ctx context.Context, req *wire.Request) *wire.
 		if !leading {
 			break
 		}
-		cmd, moves, err := s.planChange(s.Store.View(), &c)
+		cmd, planned, err := s.planChange(s.Store.View(), &c)
 		if err != nil {
 			return respond(outcome{Refusal: statusOf(err)})
 		}
@@ -252,7 +277,7 @@ func (s *Service) HandleForwarded(ctx context.Context, req *wire.Request) *wire.
 			break
 		}
 		if result.Code == fsm.OK {
-			return respond(outcome{Moves: moves})
+			return respond(planned)
 		}
 	}
 	return &wire.Response{NotLeader: true} // the sender asks again
@@ -274,33 +299,32 @@ func respond(result outcome) *wire.Response {
 	return &wire.Response{Status: http.StatusOK, Body: body}
 }
 
-func (s *Service) planChange(view *fsm.View, c *change) (cmd fsm.Command, moves []imported.Move, err error) {
+func (s *Service) planChange(view *fsm.View, c *change) (cmd fsm.Command, result outcome, err error) {
 	catalog, err := Catalog(s.Decoder, view, c.Namespace)
 	if err != nil {
-		return cmd, nil, err
+		return cmd, result, err
 	}
 	namespace := view.Get(fsm.Key{Resource: "namespaces", Name: c.Namespace})
 	if catalog.UID != c.UID || namespace.Deleting {
-		return cmd, nil, conflict("namespace %s is being deleted", c.Namespace)
+		return cmd, result, conflict("namespace %s is being deleted", c.Namespace)
 	}
 	if len(catalog.Items) == 0 {
 		if catalog.Items, err = c.inherited(view); err != nil {
-			return cmd, nil, err
+			return cmd, result, err
 		}
 	}
 	var used uses
-	if c.Stored == nil {
+	if c.Stored == nil || len(c.Lost)+len(c.Unused) > 0 {
 		if used, err = usesIn(s.Decoder, view, c.Namespace, catalog); err != nil {
-			return cmd, nil, err
+			return cmd, result, err
 		}
 	}
-	before := imported.Catalog{Items: slices.Clone(catalog.Items)}
-	if err := c.apply(&catalog, used, s.Consensus.Now().UTC().Truncate(time.Millisecond)); err != nil {
-		return cmd, nil, err
+	if result, err = c.apply(&catalog, used, s.Consensus.Now().UTC().Truncate(time.Millisecond)); err != nil {
+		return cmd, result, err
 	}
 	cmd, err = store(view, c.Namespace, catalog)
 	cmd.Pre = append(cmd.Pre, fsm.Precondition{Key: namespace.Key, UID: namespace.UID, Live: true})
-	return cmd, catalog.MovesSince(before), err
+	return cmd, result, err
 }
 
 // store returns the command that replaces the view's catalog.

@@ -5,8 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -14,15 +14,15 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/base/loop"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/resource/importlist"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/api/wire/imported"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
 const (
-	collectPeriod = time.Minute
-	// unusedTime lets a release wait for its approval, and a deleted workload be created again.
-	unusedTime = 24 * time.Hour
+	// A pass is made each collectPeriod, and within a collectTick after an import or a node's arrival.
+	collectTick, collectPeriod = 10 * time.Second, time.Minute
 	// orphanTime lets a deleted namespace be restored. Its volumes are kept as long.
 	orphanTime = 7 * 24 * time.Hour
 	// strayTime covers the moment between a node's storing of a build and its entry in the catalog.
@@ -31,26 +31,34 @@ const (
 	listedImages = 50
 )
 
-// collector removes the images that nothing names. It measures ages by the monotonic clock, from when it first saw each
-// thing unused. So no wrong date removes an image early, and a new leader only delays a removal.
+// collector looks after the imports for one term of leadership. It measures ages by the monotonic clock, from when it
+// first saw each thing. So no wrong date removes an image early, and a new leader only delays a removal.
+// Not safe for concurrent use.
 type collector struct {
 	*Service
 	term uint64
 
-	mu          sync.Mutex
-	since, seen map[string]time.Time // what was unused in the last pass, and is in this one
+	last        pass
+	since, seen map[string]time.Time // what was surplus in the last pass, and is in this one
+	searches    map[string]*search   // by namespace, and "" for an administrator's imports
+	failures    map[string]failure   // of second copies, by the name on the nodes
+}
+
+// pass is what makes the next pass due when it changes.
+type pass struct {
+	imports importlist.Version
+	nodes   int
+	began   time.Time
 }
 
 // Collection returns the leader's loop for one term.
 func (s *Service) Collection(term uint64) loop.Loop {
 	c := &collector{Service: s, term: term}
-	return loop.Loop{Name: "image collection", Reconcile: c.reconcile, Delay: collectPeriod, Period: collectPeriod}
+	return loop.Loop{Name: "image collection", Reconcile: c.reconcile, Delay: collectTick, Period: collectTick}
 }
 
-// overdue notes that something is unused, and reports whether all passes have found that for a time.
+// overdue notes that something is surplus, and reports whether all passes have found that for a time.
 func (c *collector) overdue(key string, limit time.Duration) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
 	since, known := c.since[key]
 	if !known {
 		since = time.Now()
@@ -60,13 +68,27 @@ func (c *collector) overdue(key string, limit time.Duration) bool {
 }
 
 func (c *collector) reconcile(ctx context.Context) (result loop.Result, errs error) {
-	c.since, c.seen = c.seen, map[string]time.Time{}
 	view := c.Store.View()
-	if view.RestoreUnconfirmed() { // the operator may still choose another backup
+	now := pass{imports: importlist.VersionOf(view), nodes: view.Count("nodes", ""), began: c.last.began}
+	isDue := now != c.last || time.Since(c.last.began) >= collectPeriod
+	if !isDue || view.RestoreUnconfirmed() { // the operator may still choose another backup
 		return result, nil
 	}
+	c.last = now
+	c.last.began = time.Now()
+	c.since, c.seen = c.seen, map[string]time.Time{}
+	if now.imports == (importlist.Version{}) {
+		nodes, err := resource.List[*corev1.Node](c.Decoder, view, "nodes", "")
+		if err != nil || !slices.ContainsFunc(nodes, mayHaveBuilds) {
+			return result, err
+		}
+	}
+	st, err := c.takeStock(ctx, view)
+	if err != nil {
+		return result, err
+	}
 	for o := range view.List(imported.Resource, "") {
-		cmd, err := c.planCollection(view, o)
+		cmd, err := c.planCollection(view, o, st)
 		if err == nil && len(cmd.Ops) > 0 {
 			cmd.Term = c.term
 			_, err = c.Consensus.Propose(ctx, cmd) // the next pass follows a conflict
@@ -76,11 +98,20 @@ func (c *collector) reconcile(ctx context.Context) (result loop.Result, errs err
 			errs = errors.Join(errs, fmt.Errorf("collect the images of namespace %s: %w", o.Key.Name, err))
 		}
 	}
-	return result, errors.Join(errs, c.sweep(ctx))
+	if err := c.Consensus.ReadIndex(ctx); err != nil { // a deposed leader must remove nothing
+		return result, errors.Join(errs, err)
+	}
+	view = c.Store.View()
+	all, err := importlist.Read(view)
+	if err != nil {
+		return result, errors.Join(errs, err)
+	}
+	return result, errors.Join(errs, c.sweep(ctx, all, st), c.keepCopies(ctx, view, all, st))
 }
 
-// planCollection returns a command without operations if a catalog is to stay as it is.
-func (c *collector) planCollection(view *fsm.View, o *fsm.Object) (cmd fsm.Command, err error) {
+// planCollection removes the catalog of a deleted namespace, and the unused items whose builds no node has any more.
+// It returns a command without operations if a catalog is to stay as it is.
+func (c *collector) planCollection(view *fsm.View, o *fsm.Object, st stock) (cmd fsm.Command, err error) {
 	namespace := o.Key.Name
 	catalog, inForce, err := readCatalog(c.Decoder, view, namespace)
 	if err != nil && !apierrors.IsNotFound(err) {
@@ -93,22 +124,14 @@ func (c *collector) planCollection(view *fsm.View, o *fsm.Object) (cmd fsm.Comma
 		}
 		return cmd, nil
 	}
-	used, err := usesIn(c.Decoder, view, namespace, catalog)
-	if err != nil {
-		return cmd, err
-	}
-	owner, _, err := resource.Get[*corev1.Namespace](c.Decoder, view, "namespaces", "", namespace)
+	used, err := c.usesOf(view, namespace, catalog.Items)
 	if err != nil {
 		return cmd, err
 	}
 	for _, item := range slices.Clone(catalog.Items) {
-		isUnused := len(used.needing(item, catalog)) == 0
-		limit := unusedTime
-		if item.Imported.Before(owner.CreationTimestamp.Time) { // a restore with --only may have left out its workload
-			limit = orphanTime
-		}
-		if isUnused && c.overdue(fmt.Sprintln("item", item.Name(), item.Digest, item.Imported.UnixNano()), limit) {
-			c.Logger.Info("collecting an imported image that nothing names", "image", item.Name(), "digest", item.Digest)
+		isLost := st.lacks(item.Build().String()) && len(used.needing(item, catalog)) == 0
+		if isLost && c.overdue(fmt.Sprintln("item", item.Name(), item.Digest, item.Imported.UnixNano()), orphanTime) {
+			c.Logger.Info("forgetting an unused imported image that no node has", "image", item.Name(), "digest", item.Digest)
 			catalog.Remove(item.Name())
 		}
 	}
@@ -122,38 +145,37 @@ func (c *collector) planCollection(view *fsm.View, o *fsm.Object) (cmd fsm.Comma
 	return update, nil
 }
 
+// usesOf takes the items of a namespace, or an administrator's for "".
+func (c *collector) usesOf(view *fsm.View, namespace string, items []imported.Item) (uses, error) {
+	if c.searches == nil {
+		c.searches = map[string]*search{}
+	}
+	if c.searches[namespace] == nil {
+		c.searches[namespace] = new(search)
+	}
+	return c.searches[namespace].run(c.Decoder, view, namespace, items)
+}
+
 // sweep removes the builds that no catalog has from the nodes.
-func (c *collector) sweep(ctx context.Context) error {
-	nodes, err := resource.List[*corev1.Node](c.Decoder, c.Store.View(), "nodes", "")
-	if err != nil {
-		return err
+func (c *collector) sweep(ctx context.Context, all []imported.Import, st stock) error {
+	recorded := map[string]bool{}
+	for _, i := range all {
+		recorded[i.Stored()] = true
 	}
-	nodes = slices.DeleteFunc(nodes, func(n *corev1.Node) bool { return !mayHaveBuilds(n) })
-	if len(nodes) == 0 {
-		return nil
-	}
-	if err := c.Consensus.ReadIndex(ctx); err != nil { // a deposed leader must remove nothing
-		return err
-	}
-	kept, err := keptBuilds(c.Store.View())
-	if err != nil {
-		return err
-	}
-	return eachNode(ctx, nodes, func(node string) error {
-		held, err := c.Held(ctx, node)
-		if err != nil { // findings name a node that does not respond
-			c.Logger.Debug("the images of a node are not collected", "node", node, "error", err)
-			return nil
+	strays := map[string][]string{} // by node
+	for _, name := range slices.Sorted(maps.Keys(st.copies)) {
+		_, reserved := wire.ImageOwner(name)
+		if isBuild := reserved && imported.ParseName(name).Tag == ""; !isBuild || recorded[name] {
+			continue
 		}
-		var strays []string
-		for _, image := range held {
-			_, reserved := wire.ImageOwner(image.Name)
-			isBuild := reserved && imported.ParseName(image.Name).Tag == ""
-			if isBuild && !kept[image.Name] && c.overdue(fmt.Sprintln("stray", node, image.Name), strayTime) {
-				strays = append(strays, image.Name)
+		for _, h := range st.copies[name] {
+			if c.overdue(fmt.Sprintln("stray", h.node.Name, name), strayTime) {
+				strays[h.node.Name] = append(strays[h.node.Name], name)
 			}
 		}
-		_, err = c.RemoveFrom(ctx, node, strays)
+	}
+	return eachNode(ctx, st.nodes, func(node string) error {
+		_, err := c.RemoveFrom(ctx, node, strays[node])
 		return err
 	})
 }
@@ -167,21 +189,6 @@ func mayHaveBuilds(node *corev1.Node) bool {
 		}
 	}
 	return len(node.Status.Images) >= listedImages
-}
-
-// keptBuilds returns the builds of all catalogs, also those of deleted namespaces.
-func keptBuilds(view *fsm.View) (map[string]bool, error) {
-	kept := map[string]bool{}
-	for o := range view.List(imported.Resource, "") {
-		catalog, err := imported.DecodeCatalog(o.Data)
-		if err != nil {
-			return nil, err
-		}
-		for _, build := range catalog.Builds() {
-			kept[build] = true
-		}
-	}
-	return kept, nil
 }
 
 // free removes those of some builds from the nodes that the namespace's catalog has no more.

@@ -1,10 +1,16 @@
 // Package imports is the servers' part of the images that namespaces import; package imported has the protocol.
 // A server stores no layer. It keeps each namespace's catalog, and relays layers from the client and between nodes.
 //
-//	send.go     plans an import, and puts a build on a node
-//	change.go   changes a catalog, on the leader
-//	uses.go     finds the objects that name an image
-//	collect.go  removes what nothing names, from the catalogs and from the nodes
+//	send.go      plans an import, and puts a build on a node
+//	export.go    reads an image from a node
+//	change.go    changes a catalog, on the leader
+//	uses.go      finds the objects that name an image; mentions.go reads one object
+//	stock.go     asks the nodes what they have
+//	limits.go    chooses the unused images that give way to a new one
+//	collect.go   is the leader's loop, and removes what no catalog has
+//	copies.go    keeps two copies of each import in use, an administrator's too
+//
+// No search finds every use of an image. So age alone removes no image of a namespace that exists.
 package imports
 
 import (

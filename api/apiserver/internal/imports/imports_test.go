@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -23,6 +24,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
 
@@ -42,11 +44,13 @@ type lab struct {
 	t       *testing.T
 	index   uint64
 	onNode  []string
+	uses    map[string]imported.Use // that the node was told
+	idle    map[string]time.Duration
 	collect func(context.Context) error
 }
 
 func newLab(t *testing.T) *lab {
-	l := &lab{t: t}
+	l := &lab{t: t, uses: map[string]imported.Use{}, idle: map[string]time.Duration{}}
 	l.Service = &Service{
 		Store: fsm.New(fsm.DefaultConfig()), Decoder: resource.NewDecoder(1 << 20), Consensus: l, Agents: l.agent, Logger: hclog.NewNullLogger(),
 	}
@@ -79,14 +83,16 @@ func (l *lab) Propose(_ context.Context, cmd fsm.Command) (fsm.Result, error) {
 
 func (l *lab) agent(r *http.Request) (*http.Response, error) {
 	var response any
-	if r.URL.Path == imported.PathRemove {
+	if r.URL.Path == imported.PathUses {
+		l.must(json.NewDecoder(r.Body).Decode(&l.uses))
+	} else if r.URL.Path == imported.PathRemove {
 		names := r.URL.Query()[wire.ImageParamName]
 		l.onNode = slices.DeleteFunc(l.onNode, func(name string) bool { return slices.Contains(names, name) })
 		response = names
 	} else {
 		var held []imported.Held
 		for _, name := range l.onNode {
-			held = append(held, imported.Held{ID: imported.ID{Name: name}})
+			held = append(held, imported.Held{ID: imported.ID{Name: name}, Use: l.uses[name], Idle: l.idle[name]})
 		}
 		response = held
 	}
@@ -126,6 +132,7 @@ func (l *lab) release(tag, version string, overwrite bool) error {
 	catalog, err := Catalog(l.Decoder, l.Store.View(), "shop")
 	l.must(err)
 	stored := change{Namespace: "shop", UID: catalog.UID, Stored: &imported.Item{Repository: web, Digest: digest(version)}}
+	l.must(l.planRemovals(l.t.Context(), &stored, 1, nil))
 	if _, err := l.forward(l.t.Context(), stored); err != nil {
 		return err
 	}
@@ -200,17 +207,39 @@ func TestMovingATagInUseNeedsOverwrite(t *testing.T) {
 	}
 }
 
-func TestCatalogIsLimited(t *testing.T) {
-	l := newLab(t)
+// fill gives the catalog the tags v0 and up, each with a build of its own. v0 is the oldest.
+func (l *lab) fill(count int) (tags []string) {
 	full := imported.Catalog{UID: "first"}
-	for i := range maxItems - 1 {
-		full.Items = append(full.Items, imported.Item{Repository: web, Tag: fmt.Sprint("v", i), Digest: digest("1")})
+	for i := range count {
+		date := time.Now().Add(time.Duration(i-1000) * time.Hour)
+		full.Items = append(full.Items, imported.Item{Repository: web, Tag: fmt.Sprint("v", i), Digest: digest(fmt.Sprint("f", i)), Imported: date})
+		l.onNode = append(l.onNode, build(fmt.Sprint("f", i)))
+		tags = append(tags, fmt.Sprint(web, ":v", i))
 	}
 	cmd, err := store(l.Store.View(), "shop", full)
 	l.must(err)
 	l.apply(cmd.Ops[0])
-	l.must(l.release("last", "1", false))
-	for _, version := range []string{"1", "2"} {
+	return tags
+}
+
+func TestFullCatalogDropsTheUnusedImageThatRanLongestAgo(t *testing.T) {
+	l := newLab(t)
+	l.fill(maxItems)
+	l.put(&corev1.ConfigMap{ObjectMeta: named("weekly"), Data: map[string]string{"image": web + ":v0"}})
+	l.idle[build("f1")] = time.Hour
+	l.must(errors.Join(l.release("new", "1", false), l.release("alias", "1", false)))
+	catalog := l.savedCatalog().Catalog
+	for tag, want := range map[string]bool{"v0": true, "v1": true, "v2": false, "v3": false, "v4": true, "new": true, "alias": true} {
+		if _, found := catalog.Find(imported.Name{Repository: web, Tag: tag}); found != want {
+			t.Errorf("the catalog has %s: %t, want %t", tag, found, want)
+		}
+	}
+}
+
+func TestFullCatalogKeepsWhatIsInUse(t *testing.T) {
+	l := newLab(t)
+	l.put(&corev1.ConfigMap{ObjectMeta: named("all"), Data: map[string]string{"images": strings.Join(l.fill(maxItems), "\n")}})
+	for _, version := range []string{"f1", "2"} {
 		if err := l.release("more", version, false); !apierrors.IsForbidden(err) {
 			t.Errorf("version %s: %v", version, err)
 		}
@@ -228,6 +257,32 @@ func helmSecret(t *testing.T, image string) *corev1.Secret {
 	return &corev1.Secret{ObjectMeta: named(helmSecretPrefix + "web.v1"), Data: data}
 }
 
+func withContainer(c corev1.Container) *appsv1.Deployment {
+	spec := corev1.PodSpec{Containers: []corev1.Container{c}}
+	return &appsv1.Deployment{ObjectMeta: named("web"), Spec: appsv1.DeploymentSpec{Template: corev1.PodTemplateSpec{Spec: spec}}}
+}
+
+func TestCustomObjectNamesAnImageInSeveralFields(t *testing.T) {
+	for spec, want := range map[string]string{
+		`{"image":"cluster.local/shop/web:v1"}`:                           "v1",
+		`{"image":{"repository":"cluster.local/shop/web","tag":"v1"}}`:    "v1 latest",
+		`{"registry":"cluster.local","repository":"shop/web","tag":42}`:   "42 latest",
+		`{"hub":"cluster.local/shop/","jobs":[{"image":"web:v10"}]}`:      "v10",
+		`{"repository":"cluster.local/shop/webapp","tag":"v1","a":"web"}`: "",
+	} {
+		obj := &unstructured.Unstructured{}
+		if err := obj.UnmarshalJSON([]byte(`{"kind":"Report","metadata":{"generation":1},"spec":` + spec + `}`)); err != nil {
+			t.Fatal(err)
+		}
+		tags := slices.DeleteFunc([]string{"v1", "v10", "1", "42", "latest"}, func(tag string) bool {
+			return !mentionsOf(obj).has(imported.Name{Repository: web, Tag: tag})
+		})
+		if got := strings.Join(tags, " "); got != want {
+			t.Errorf("%s names the tags %q, want %q", spec, got, want)
+		}
+	}
+}
+
 func TestCollectionKeepsWhatIsNamed(t *testing.T) {
 	const image = web + ":v1"
 	volume := corev1.Volume{VolumeSource: corev1.VolumeSource{Image: &corev1.ImageVolumeSource{Reference: image}}}
@@ -241,6 +296,11 @@ func TestCollectionKeepsWhatIsNamed(t *testing.T) {
 		"a CronJob":        &batchv1.CronJob{ObjectMeta: named("web"), Spec: batchv1.CronJobSpec{JobTemplate: job}},
 		"a set's revision": &appsv1.ControllerRevision{ObjectMeta: named("web"), Data: patch},
 		"Helm's revision":  helmSecret(t, image),
+		"a variable":       withContainer(corev1.Container{Env: []corev1.EnvVar{{Name: "JOB_IMAGE", Value: image}}}),
+		"an argument":      withContainer(corev1.Container{Args: []string{"--image=docker://" + image}}),
+		"a ConfigMap":      &corev1.ConfigMap{ObjectMeta: named("web"), Data: map[string]string{"job": `{"run":"x\n` + image + `"}`}},
+		"a Secret":         &corev1.Secret{ObjectMeta: named("web"), Data: map[string][]byte{"IMAGE": []byte(image)}},
+		"two lines":        &corev1.ConfigMap{ObjectMeta: named("web"), Data: map[string]string{"a": "repository: " + web + "\ntag: v1"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -248,23 +308,34 @@ func TestCollectionKeepsWhatIsNamed(t *testing.T) {
 				l.onNode = []string{"docker.io/library/admin:1"}
 				l.must(errors.Join(l.release("v1", "1", false), l.release("v", "2", false), l.release("v10", "3", false)))
 				key := l.put(user)
-				l.wait(23 * time.Hour)
-				l.want("before a day", "v=2 v1=1 v10=3")
-				l.must(l.release("v10", "3", false))
-				l.wait(3 * time.Hour)
-				l.want("after a day", "v1=1 v10=3")
-				l.delete(key)
-				l.wait(23 * time.Hour)
-				if l.want("within a day of its last use", "v1=1"); !slices.Contains(l.onNode, build("1")) {
-					t.Fatalf("the node has %v", l.onNode)
+				l.wait(time.Hour)
+				want := map[string]imported.Use{build("1"): imported.Kept, build("2"): imported.Unused, build("3"): imported.Unused}
+				if !maps.Equal(l.uses, want) {
+					t.Errorf("the node was told %v, want %v", l.uses, want)
 				}
-				l.wait(3 * time.Hour)
-				if l.want("a day after its last use", ""); !slices.Equal(l.onNode, []string{"docker.io/library/admin:1"}) {
-					t.Errorf("the node has %v", l.onNode)
+				l.delete(key)
+				l.wait(orphanTime + 24*time.Hour)
+				if l.want("long after the last use", "v=2 v1=1 v10=3"); len(l.onNode) != 4 || l.uses[build("1")] != imported.Unused {
+					t.Errorf("the node has %v, and was told %v", l.onNode, l.uses)
 				}
 			})
 		})
 	}
+}
+
+func TestCatalogForgetsAnUnusedImageThatNoNodeHas(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLab(t)
+		l.must(errors.Join(l.release("v1", "1", false), l.release("v2", "2", false), l.release("v3", "3", false)))
+		l.put(runningPod(web+":v1", "1"))
+		l.onNode = []string{build("3")}
+		silent := l.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "silent", UID: "silent"}})
+		l.wait(orphanTime + time.Hour)
+		l.want("while a node may have it", "v1=1 v2=2 v3=3")
+		l.delete(silent)
+		l.wait(orphanTime + time.Hour)
+		l.want("a week later", "v1=1 v3=3")
+	})
 }
 
 func TestOnlyARestoreInheritsImages(t *testing.T) {

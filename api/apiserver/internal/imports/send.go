@@ -28,8 +28,12 @@ import (
 // maxHolders is how many nodes are named and tried for one layer.
 const maxHolders = 3
 
+// Caller is a user who may import into a namespace, and into From unless that is "".
+type Caller struct{ User, Namespace, From string }
+
 // Plan is imported.StepPlan.
-func (s *Service) Plan(ctx context.Context, view *fsm.View, namespace string, r imported.Release) (plan imported.Plan, err error) {
+func (s *Service) Plan(ctx context.Context, view *fsm.View, caller Caller, r imported.Release) (plan imported.Plan, err error) {
+	namespace := caller.Namespace
 	catalog, err := Catalog(s.Decoder, view, namespace)
 	if err != nil {
 		return plan, err
@@ -48,8 +52,12 @@ func (s *Service) Plan(ctx context.Context, view *fsm.View, namespace string, r 
 	if plan.Targets, err = targetsOf(r, nodes); err != nil {
 		return plan, err
 	}
+	access, err := s.accessOf(view, catalog, caller.From)
+	if err != nil {
+		return plan, err
+	}
 	var silent map[string]bool
-	plan.Holders, silent = s.findHolders(ctx, nodes, imported.LayerQuery{Access: accessOf(catalog), Layers: r.Layers})
+	plan.Holders, silent = s.findHolders(ctx, nodes, imported.LayerQuery{Access: access, Layers: r.Layers})
 	for i := range plan.Targets {
 		if t := &plan.Targets[i]; silent[t.Node] {
 			t.Problem = "it does not respond, and will copy the images when a pod needs them"
@@ -58,8 +66,13 @@ func (s *Service) Plan(ctx context.Context, view *fsm.View, namespace string, r 
 	return plan, nil
 }
 
-func accessOf(catalog imported.Catalog) imported.Access {
-	return imported.Access{Builds: catalog.Builds()}
+// accessOf adds the builds of another namespace, unless from is "".
+func (s *Service) accessOf(view *fsm.View, own imported.Catalog, from string) (imported.Access, error) {
+	if from == "" {
+		return imported.Access{Builds: own.Builds()}, nil
+	}
+	other, err := Catalog(s.Decoder, view, from)
+	return imported.Access{Builds: slices.Concat(own.Builds(), other.Builds())}, err
 }
 
 func targetsOf(r imported.Release, nodes []*corev1.Node) (targets []imported.Target, err error) {
@@ -127,9 +140,10 @@ func (s *Service) layersOn(ctx context.Context, node string, query imported.Laye
 }
 
 // Send is imported.StepSend. The node decides which layers the namespace may use, so a client's holders are only hints.
-func (s *Service) Send(ctx context.Context, view *fsm.View, namespace, user string, body io.Reader, boundary string) (
-	result wire.ImageImport, err error,
+func (s *Service) Send(ctx context.Context, view *fsm.View, caller Caller, body io.Reader, boundary string) (
+	result imported.Shipped, err error,
 ) {
+	namespace := caller.Namespace
 	t := transfer{Service: s, view: view, body: body}
 	parts := multipart.NewReader(body, boundary)
 	if err := imported.ReadHeader(parts, &t.Shipment); err != nil {
@@ -146,11 +160,12 @@ func (s *Service) Send(ctx context.Context, view *fsm.View, namespace, user stri
 	if err != nil {
 		return result, err
 	}
-	if _, known := catalog.Find(build); !known && len(catalog.Items) >= maxItems {
-		return result, tooMany(namespace)
+	if err := t.prepare(ctx, caller, catalog); err != nil {
+		return result, err
 	}
-	t.access = accessOf(catalog)
-	received, err := t.run(ctx, parts)
+	received, err := s.deliver(ctx, t.Node, imported.Delivery{Access: t.access, Build: t.Build}, func(out *multipart.Writer) error {
+		return t.write(ctx, out, parts)
+	})
 	if err != nil {
 		return result, err
 	}
@@ -158,10 +173,20 @@ func (s *Service) Send(ctx context.Context, view *fsm.View, namespace, user stri
 	if received.Manifest != build.Digest && imported.IsDigest(received.Manifest) {
 		item.Manifests = []string{received.Manifest}
 	}
-	if _, err := s.forward(ctx, change{Namespace: namespace, UID: catalog.UID, User: user, Stored: &item}); err != nil {
+	c := change{Namespace: namespace, UID: catalog.UID, User: caller.User, Stored: &item}
+	if err := s.planRemovals(ctx, &c, 1, received.Removed); err != nil {
+		return result, err
+	}
+	changed, err := s.forward(ctx, c)
+	if err != nil {
 		return result, err
 	}
 	result.Images = []wire.ImportedImage{{Name: build.Repository, Digest: build.Digest, Devices: received.Devices}}
+	for _, item := range catalog.Items {
+		if name := item.Name().String(); slices.Contains(changed.Removed, name) || slices.Contains(received.Removed, item.Build().String()) {
+			result.Removed = append(result.Removed, name)
+		}
+	}
 	return result, nil
 }
 
@@ -177,19 +202,37 @@ type transfer struct {
 // errNodeDone ends the writing of a body that the node reads no more.
 var errNodeDone = errors.New("the node has responded")
 
-// run reads the client's parts in the caller's goroutine, so that no read outlives the request.
-func (t *transfer) run(ctx context.Context, parts *multipart.Reader) (received imported.Received, err error) {
+// prepare refuses what can be refused before the upload, and asks the node which layers it has.
+func (t *transfer) prepare(ctx context.Context, caller Caller, catalog imported.Catalog) error {
+	used, err := usesIn(t.Decoder, t.view, caller.Namespace, catalog)
+	if err != nil {
+		return err
+	}
+	_, isKnown := catalog.Find(imported.ParseName(t.Build))
+	if !isKnown && len(catalog.Items) >= maxItems && len(unusedItems(catalog, used, t.Consensus.Now())) == 0 {
+		return tooMany(caller.Namespace)
+	}
+	if t.access, err = t.accessOf(t.view, catalog, caller.From); err != nil {
+		return err
+	}
 	if err := t.checkNode(t.Node); err != nil {
-		return received, err
+		return err
 	}
 	present, err := t.layersOn(ctx, t.Node, imported.LayerQuery{Access: t.access, Layers: slices.Sorted(maps.Keys(t.Holders))})
 	if err != nil {
-		return received, err
+		return err
 	}
 	maps.DeleteFunc(t.Holders, func(layer string, _ []string) bool { return present[layer].Name != "" })
+	return t.refreshUses(ctx, t.Node, catalog, used)
+}
+
+// deliver puts a build on a node. It calls write in the caller's goroutine, so that no read of an upload outlives its request.
+func (s *Service) deliver(ctx context.Context, node string, delivery imported.Delivery, write func(*multipart.Writer) error) (
+	received imported.Received, err error,
+) {
 	body, sink := io.Pipe()
 	out := multipart.NewWriter(sink)
-	target := url.URL{Scheme: "http", Host: t.Node, Path: imported.PathReceive}
+	target := url.URL{Scheme: "http", Host: node, Path: imported.PathReceive}
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, target.String(), io.NopCloser(body))
 	if err != nil {
 		return received, err
@@ -198,9 +241,12 @@ func (t *transfer) run(ctx context.Context, parts *multipart.Reader) (received i
 	responded := make(chan error, 1)
 	go func() {
 		defer body.CloseWithError(errNodeDone)
-		responded <- loop.Recover(ctx, func() error { return t.exchange(req, &received) })
+		responded <- loop.Recover(ctx, func() error { return s.exchange(req, &received) })
 	}()
-	writeErr := t.write(ctx, out, parts)
+	writeErr := imported.WriteHeader(out, delivery)
+	if writeErr == nil {
+		writeErr = write(out)
+	}
 	sink.CloseWithError(writeErr)
 	if err := <-responded; writeErr == nil || errors.Is(writeErr, errNodeDone) {
 		return received, err
@@ -221,11 +267,8 @@ func (t *transfer) checkNode(name string) error {
 	return nil
 }
 
-// write sends the delivery, the client's parts, and then the layers from other nodes.
+// write sends the client's parts, and then the layers from other nodes.
 func (t *transfer) write(ctx context.Context, out *multipart.Writer, parts *multipart.Reader) error {
-	if err := imported.WriteHeader(out, imported.Delivery{Access: t.access, Build: t.Build}); err != nil {
-		return err
-	}
 	for {
 		part, err := parts.NextRawPart()
 		if err == io.EOF { // a truncated body gives an error that only wraps it

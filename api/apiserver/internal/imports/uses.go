@@ -2,79 +2,111 @@ package imports
 
 import (
 	"bytes"
-	"compress/gzip"
-	"encoding/base64"
-	"io"
-	"iter"
-	"regexp"
+	"maps"
+	"path"
 	"slices"
 	"strings"
 
-	appsv1 "k8s.io/api/apps/v1"
-	batchv1 "k8s.io/api/batch/v1"
-	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/runtime"
-
 	"github.com/shepherd-project/shepherd/api/resource"
-	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/resource/importlist"
 	"github.com/shepherd-project/shepherd/api/wire/imported"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-const (
-	helmSecretPrefix = "sh.helm.release.v1."
-	// maxHelmExpansion is how many times its stored size is read of a compressed release.
-	maxHelmExpansion = 32
-)
-
-// builtinUsers are the built-in resources that can start a pod, now or after a rollback, with their kinds.
+// builtinUsers are the built-in resources that can name an image, with their kinds.
 var builtinUsers = map[string]string{
 	"pods": "pod", "podtemplates": "podtemplate", "replicationcontrollers": "replicationcontroller",
 	"deployments.apps": "deployment", "replicasets.apps": "replicaset", "statefulsets.apps": "statefulset",
 	"daemonsets.apps": "daemonset", "controllerrevisions.apps": "controllerrevision",
-	"jobs.batch": "job", "cronjobs.batch": "cronjob", "secrets": "secret",
+	"jobs.batch": "job", "cronjobs.batch": "cronjob", "configmaps": "configmap", "secrets": "secret",
 }
 
-var imageInText = regexp.MustCompile(regexp.QuoteMeta(wire.LocalRegistry) + `/[a-z0-9._/-]+(:\w[\w.-]*)?(@sha256:[0-9a-f]{64})?`)
-
-// uses has the objects that name each image of a catalog, as KIND/NAME. It has a key for each name of those images.
+// uses has the objects that name each image, as KIND/NAME.
 type uses map[imported.Name][]string
 
-// usesIn reads a namespace's workloads, their kept revisions, Helm's releases and all custom objects.
+// usesIn returns the uses of a catalog's images.
 func usesIn(d *resource.Decoder, view *fsm.View, namespace string, catalog imported.Catalog) (uses, error) {
-	u := uses{}
-	for _, item := range catalog.Items {
-		u[item.Name()] = nil
-		for _, build := range buildsOf(item) {
-			u[build] = nil
-		}
+	return new(search).run(d, view, namespace, catalog.Items)
+}
+
+// search finds uses. It caches the result for each object, so a repeated run decodes only what has changed.
+// Not safe for concurrent use.
+type search struct {
+	// wanted has the names by the last part of their repository, which every use must contain.
+	wanted map[string][]imported.Name
+	found  map[fsm.Key]namesInObject
+}
+
+type namesInObject struct {
+	revision uint64
+	names    []imported.Name
+}
+
+// run reads the workloads, their kept revisions, the ConfigMaps, the Secrets and the custom objects of a namespace,
+// or of the cluster for "".
+func (s *search) run(d *resource.Decoder, view *fsm.View, namespace string, items []imported.Item) (uses, error) {
+	wanted := map[string][]imported.Name{}
+	for _, item := range items {
+		base := path.Base(item.Repository)
+		wanted[base] = append(wanted[base], namesOf(item)...)
 	}
-	if len(u) == 0 {
+	cache := s.found
+	if !maps.EqualFunc(wanted, s.wanted, slices.Equal) {
+		cache = nil
+	}
+	s.wanted = wanted
+	s.found = map[fsm.Key]namesInObject{}
+	u := uses{}
+	if len(items) == 0 {
 		return u, nil
 	}
-	prefix := []byte(imported.Prefix(namespace))
-	for name, kind := range builtinUsers {
-		for o := range view.List(name, namespace) {
-			mayName := bytes.Contains(o.Data, prefix)
-			if name == "secrets" {
-				mayName = strings.HasPrefix(o.Key.Name, helmSecretPrefix)
-			}
-			if !mayName {
-				continue
-			}
-			obj, err := d.Decode(o)
-			if err != nil {
-				return nil, err
-			}
-			u.add(kind+"/"+o.Key.Name, imagesOf(obj))
-		}
-	}
+	kinds := maps.Clone(builtinUsers)
 	for definition := range view.List("customresourcedefinitions.apiextensions.k8s.io", "") {
-		for o := range view.List(definition.Key.Name, namespace) {
-			u.add(o.Key.Resource+"/"+o.Key.Name, imagesIn(o.Data))
+		kinds[definition.Key.Name] = definition.Key.Name
+	}
+	for name, kind := range kinds {
+		for o := range view.List(name, namespace) {
+			found := cache[o.Key]
+			if found.revision != o.Modified {
+				names, err := s.namesIn(d, o)
+				if err != nil {
+					return nil, err
+				}
+				found = namesInObject{o.Modified, names}
+			}
+			s.found[o.Key] = found
+			for _, image := range found.names {
+				u[image] = append(u[image], kind+"/"+o.Key.Name)
+			}
 		}
 	}
 	return u, nil
+}
+
+func (s *search) namesIn(d *resource.Decoder, o *fsm.Object) (names []imported.Name, err error) {
+	isCompressed := o.Key.Resource == "secrets" && strings.HasPrefix(o.Key.Name, helmSecretPrefix)
+	for base, candidates := range s.wanted {
+		if isCompressed || bytes.Contains(o.Data, []byte(base)) {
+			names = append(names, candidates...)
+		}
+	}
+	if len(names) == 0 || o.Key == importlist.RecordKey {
+		return nil, nil
+	}
+	obj, err := d.Decode(o)
+	if err != nil {
+		return nil, err
+	}
+	m := mentionsOf(obj)
+	return slices.Clone(slices.DeleteFunc(names, func(name imported.Name) bool { return !m.has(name) })), nil
+}
+
+// namesOf returns all names that give a pod an item's build.
+func namesOf(item imported.Item) []imported.Name {
+	if item.Tag == "" {
+		return buildsOf(item)
+	}
+	return append(buildsOf(item), item.Name())
 }
 
 // buildsOf returns an item's names by digest.
@@ -86,92 +118,9 @@ func buildsOf(item imported.Item) []imported.Name {
 	return names
 }
 
-func (u uses) add(user string, images iter.Seq[string]) {
-	for image := range images {
-		name := imported.ParseName(image)
-		users, listed := u[name]
-		isRepeated := len(users) > 0 && users[len(users)-1] == user
-		if listed && !isRepeated {
-			u[name] = append(users, user)
-		}
-	}
-}
-
-// imagesOf leaves out pods and Jobs that have ended. A pod also names the builds that it runs, whose tags may have moved.
-func imagesOf(obj runtime.Object) iter.Seq[string] {
-	spec := &corev1.PodSpec{}
-	switch obj := obj.(type) {
-	case *corev1.Pod:
-		if !wire.PodFinished(obj) {
-			return slices.Values(slices.AppendSeq(runningBuilds(&obj.Status), wire.ImagesOf(&obj.Spec)))
-		}
-	case *corev1.Secret:
-		return imagesIn(helmRelease(obj))
-	case *appsv1.ControllerRevision:
-		return imagesIn(obj.Data.Raw)
-	case *corev1.PodTemplate:
-		spec = &obj.Template.Spec
-	case *corev1.ReplicationController:
-		if obj.Spec.Template != nil {
-			spec = &obj.Spec.Template.Spec
-		}
-	case *appsv1.Deployment:
-		spec = &obj.Spec.Template.Spec
-	case *appsv1.ReplicaSet:
-		spec = &obj.Spec.Template.Spec
-	case *appsv1.StatefulSet:
-		spec = &obj.Spec.Template.Spec
-	case *appsv1.DaemonSet:
-		spec = &obj.Spec.Template.Spec
-	case *batchv1.CronJob:
-		spec = &obj.Spec.JobTemplate.Spec.Template.Spec
-	case *batchv1.Job:
-		if !slices.ContainsFunc(obj.Status.Conditions, endsJob) {
-			spec = &obj.Spec.Template.Spec
-		}
-	}
-	return wire.ImagesOf(spec)
-}
-
-func endsJob(c batchv1.JobCondition) bool {
-	return c.Status == corev1.ConditionTrue && (c.Type == batchv1.JobComplete || c.Type == batchv1.JobFailed)
-}
-
-func runningBuilds(status *corev1.PodStatus) (builds []string) {
-	for _, c := range slices.Concat(status.InitContainerStatuses, status.ContainerStatuses, status.EphemeralContainerStatuses) {
-		builds = append(builds, c.ImageID)
-		for _, mount := range c.VolumeMounts {
-			if v := mount.VolumeStatus; v != nil && v.Image != nil {
-				builds = append(builds, v.Image.ImageRef)
-			}
-		}
-	}
-	return builds
-}
-
-// imagesIn finds the names in JSON or YAML of an unknown form.
-func imagesIn(text []byte) iter.Seq[string] {
-	return func(yield func(string) bool) {
-		for rest := text; ; {
-			at := imageInText.FindIndex(rest)
-			if at == nil || !yield(string(rest[at[0]:at[1]])) {
-				return
-			}
-			rest = rest[at[1]:]
-		}
-	}
-}
-
-// helmRelease returns the JSON of a revision, with its manifests. Of a damaged one it returns what can be read, because
-// Helm cannot roll back to that.
-func helmRelease(secret *corev1.Secret) []byte {
-	stored := secret.Data["release"]
-	plain, err := gzip.NewReader(base64.NewDecoder(base64.StdEncoding, bytes.NewReader(stored)))
-	if err != nil {
-		return nil
-	}
-	text, _ := io.ReadAll(io.LimitReader(plain, maxHelmExpansion*int64(len(stored))))
-	return text
+// has reports whether something names an item, by its tag or by a digest.
+func (u uses) has(item imported.Item) bool {
+	return slices.ContainsFunc(namesOf(item), func(name imported.Name) bool { return len(u[name]) > 0 })
 }
 
 // needing returns the objects that would lose their image without an item. A name by digest needs only one item of

@@ -28,7 +28,7 @@ type entry struct {
 	Architecture string    `json:"architecture"`
 	Snapshot     string    `json:"snapshot"`
 	Saved        time.Time `json:"saved"`
-	// Recorded says that an administrator had imported it through the API.
+	// Recorded says that it had been imported through the API.
 	Recorded bool     `json:"recorded,omitempty"`
 	Holders  []holder `json:"holders"`
 }

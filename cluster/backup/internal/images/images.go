@@ -37,7 +37,7 @@ type Node struct {
 type Keeper struct {
 	Cluster string
 	Nodes   []Node
-	// Recorded has the digest that an administrator last imported under each name.
+	// Recorded has the digest that was last imported under each name of the nodes.
 	Recorded map[string]string
 	// Agents reaches the agent of the node that is a URL's host.
 	Agents http.RoundTripper

@@ -5,19 +5,18 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/resource/importlist"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/api/wire/imported"
 	"github.com/shepherd-project/shepherd/fsm"
 )
-
-var recordKey = fsm.Key{Resource: "configmaps", Namespace: wire.ImportRecordNamespace, Name: wire.ImportRecordName}
 
 // HasTags reports whether an object holds imported tags, and those of which namespace. That is "" for an administrator's.
 func HasTags(key fsm.Key) (namespace string, has bool) {
 	if key.Resource == imported.Resource {
 		return key.Name, true
 	}
-	return "", key == recordKey
+	return "", key == importlist.RecordKey
 }
 
 // Between returns the moves between two versions of an object that HasTags. before may be nil.

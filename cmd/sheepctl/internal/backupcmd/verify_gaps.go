@@ -8,8 +8,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/resource/importlist"
 	"github.com/shepherd-project/shepherd/api/volume/volumebackup"
-	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/api/wire/imported"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -39,17 +39,16 @@ func gapsIn(view *fsm.View, status volumebackup.Status) (g gaps, err error) {
 			g.hostPaths = append(g.hostPaths, path)
 		}
 	}
-	record, found, err := resource.Get[*corev1.ConfigMap](decoder, view, "configmaps", wire.ImportRecordNamespace, wire.ImportRecordName)
-	if found && !status.Enabled {
-		for line := range strings.FieldsSeq(record.Data[wire.ImportRecordKey]) {
-			name, _, _ := strings.Cut(line, "@")
-			g.images = append(g.images, name)
-		}
+	if status.Enabled {
+		return g, nil
 	}
-	if err == nil && !status.Enabled {
-		for o := range view.List(imported.Resource, "") {
-			g.images = append(g.images, imported.Prefix(o.Key.Name)+"*")
+	all, err := importlist.Read(view)
+	for _, i := range all {
+		name := i.Stored()
+		if i.Namespace != "" {
+			name = imported.Prefix(i.Namespace) + "*"
 		}
+		g.images = append(g.images, name)
 	}
 	return g, err
 }

@@ -3,7 +3,6 @@ package imagesend
 import (
 	"bufio"
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +10,7 @@ import (
 	"maps"
 	"mime/multipart"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -23,26 +23,19 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire/imported"
 )
 
-// architectures are those that nodes can have.
-var architectures = []string{"amd64", "arm64"}
-
-// Archive has the images of a Release.
-type Archive interface {
-	Images(architecture string) ([]imported.Content, error)
-}
-
 // Release is one archive on its way into a namespace; package imported has the protocol.
 type Release struct {
 	// Upload has the configuration and the output. Its Archive is not used.
 	*Upload
 	Namespace string
 	Archive   Archive
+	// From is the namespace of an Original, or "".
+	From string
 	// Request has the options. Run adds the tags and the layers.
 	Request imported.Release
 
-	images   map[string][]imported.Content // by architecture
-	unusable map[string]error              // why an architecture has none
-	uploaded atomic.Int64                  // bytes of layers
+	images   Platforms
+	uploaded atomic.Int64 // bytes of layers
 
 	holdersMu sync.Mutex
 	holders   map[string][]string
@@ -59,7 +52,11 @@ func (r *Release) Run(ctx context.Context) error {
 	}
 	r.holders = map[string][]string{}
 	maps.Copy(r.holders, plan.Holders)
-	stored, err := r.sendAll(ctx, plan.Targets)
+	targets, err := r.images.Choose(plan.Targets, r.ErrOut)
+	if err != nil {
+		return err
+	}
+	stored, err := r.sendAll(ctx, targets)
 	if err != nil {
 		return err
 	}
@@ -68,9 +65,13 @@ func (r *Release) Run(ctx context.Context) error {
 	if err := r.step(ctx, imported.StepTag, &moves); err != nil {
 		return err
 	}
-	for _, node := range stored {
-		for _, name := range slices.Sorted(maps.Keys(r.Request.Tags)) {
-			r.printf(r.Out, "%s: imported %s\n", node, name)
+	for _, target := range stored {
+		var names []string
+		for name := range r.images.Digests([]imported.Target{target}) {
+			names = append(names, imported.NameIn(r.Namespace, name))
+		}
+		for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
+			r.printf(r.Out, "%s: imported %s\n", target.Node, name)
 		}
 	}
 	for _, move := range moves {
@@ -81,10 +82,12 @@ func (r *Release) Run(ctx context.Context) error {
 }
 
 // read completes the request from the archive.
-func (r *Release) read() error {
-	r.images, r.unusable, r.Request.Tags = map[string][]imported.Content{}, map[string]error{}, map[string]string{}
+func (r *Release) read() (err error) {
+	if r.images, err = ReadPlatforms(r.Archive); err != nil {
+		return err
+	}
+	r.Request.Tags = map[string]string{}
 	for _, architecture := range architectures {
-		r.images[architecture], r.unusable[architecture] = r.Archive.Images(architecture)
 		for _, image := range r.images[architecture] {
 			for _, original := range image.Names {
 				name := imported.NameIn(r.Namespace, original)
@@ -98,11 +101,16 @@ func (r *Release) read() error {
 			}
 		}
 	}
-	if len(r.Request.Tags) == 0 {
-		return r.unusable[architectures[0]]
-	}
 	r.Request.Layers = slices.Compact(slices.Sorted(slices.Values(r.Request.Layers)))
 	return nil
+}
+
+func (r *Release) query(step string) url.Values {
+	query := url.Values{imported.ParamStep: {step}}
+	if r.From != "" {
+		query.Set(imported.ParamFrom, r.From)
+	}
+	return query
 }
 
 func (r *Release) step(ctx context.Context, step string, response any) error {
@@ -110,12 +118,12 @@ func (r *Release) step(ctx context.Context, step string, response any) error {
 	if err != nil {
 		return err
 	}
-	return r.request(ctx, "server", call{http.MethodPost, namespacePath(r.Namespace), stepQuery(step), body}, response)
+	return r.request(ctx, "server", call{http.MethodPost, namespacePath(r.Namespace), r.query(step), body}, response)
 }
 
 // sendAll returns the nodes that have all images. Until a node of an architecture has them, it serves one node at a
 // time, so that each layer is uploaded once.
-func (r *Release) sendAll(ctx context.Context, targets []imported.Target) (stored []string, err error) {
+func (r *Release) sendAll(ctx context.Context, targets []imported.Target) (stored []imported.Target, err error) {
 	errs := make([]error, len(targets))
 	seeded := map[string]bool{}
 	var rest errgroup.Group
@@ -141,7 +149,7 @@ func (r *Release) sendAll(ctx context.Context, targets []imported.Target) (store
 	_ = rest.Wait() // errs has the errors
 	for i, target := range targets {
 		if errs[i] == nil {
-			stored = append(stored, target.Node)
+			stored = append(stored, target)
 		} else if isAbsent(errs[i]) {
 			r.printf(r.ErrOut, "Warning: node %s has not got the images: %v\n", target.Node, errs[i])
 		}
@@ -173,12 +181,7 @@ func (r *Release) refused(targets []imported.Target, errs []error) error {
 }
 
 func (r *Release) sendTo(ctx context.Context, target imported.Target) error {
-	images := r.images[target.Architecture]
-	if len(images) == 0 {
-		cause := cmp.Or(r.unusable[target.Architecture], fmt.Errorf("it has the architecture %q", target.Architecture))
-		return fmt.Errorf("%w; choose other nodes with --selector", cause)
-	}
-	for _, image := range images {
+	for _, image := range r.images.For(target.Architecture) {
 		builds := map[string]bool{}
 		for _, name := range image.Names {
 			repository := imported.ParseName(imported.NameIn(r.Namespace, name)).Repository
@@ -187,7 +190,7 @@ func (r *Release) sendTo(ctx context.Context, target imported.Target) error {
 		for _, build := range slices.Sorted(maps.Keys(builds)) {
 			shipment := imported.Shipment{Node: target.Node, Build: build, Holders: r.holdersOf(image)}
 			err := r.ship(ctx, shipment, image)
-			if codeOf(err) == http.StatusFailedDependency {
+			if codeOf(err) == http.StatusFailedDependency && r.From == "" {
 				r.printf(r.ErrOut, "%s: retrying: %v\n", target.Node, err)
 				shipment.Holders = nil
 				err = r.ship(ctx, shipment, image)
@@ -235,6 +238,9 @@ func (r *Release) ship(ctx context.Context, shipment imported.Shipment, image im
 			layers, size = append(layers, layer), size+layer.Size
 		}
 	}
+	if len(layers) > 0 && r.From != "" {
+		return fmt.Errorf("no node that responds has the layer %.19s: see `sheepctl get nodes`, and repeat the command", layers[0].DiffID)
+	}
 	if len(layers) > 0 {
 		r.printf(r.ErrOut, "%s: sending %d of %d layers, %s\n", shipment.Node, len(layers), len(image.Layers), input.FormatSize(size))
 	}
@@ -252,7 +258,7 @@ func (r *Release) ship(ctx context.Context, shipment imported.Shipment, image im
 		return body
 	}
 	body := &payload{contentType: form.FormDataContentType(), size: size, length: -1, open: open}
-	_, err := r.store(ctx, shipment.Node, call{http.MethodPost, namespacePath(r.Namespace), stepQuery(imported.StepSend), body})
+	_, err := r.store(ctx, shipment.Node, call{http.MethodPost, namespacePath(r.Namespace), r.query(imported.StepSend), body})
 	return err
 }
 

@@ -20,7 +20,6 @@ import (
 	"k8s.io/client-go/transport"
 
 	"github.com/shepherd-project/shepherd/api/base/input"
-	"github.com/shepherd-project/shepherd/api/wire/imported"
 	"github.com/shepherd-project/shepherd/cmd/internal/support"
 )
 
@@ -30,6 +29,7 @@ const (
 	// An import is idempotent, so it is repeated after a broken connection and at a busy node.
 	attemptsBroken, attemptsBusy = 3, 25
 	maxResponse                  = 8 << 20
+	unknownSize                  = -1
 )
 
 // call is a request for the images of a node or of a namespace.
@@ -51,7 +51,6 @@ func nodePath(node string) string { return path.Join("api/v1/nodes", node, "imag
 func namespacePath(namespace string) string {
 	return path.Join("api/v1/namespaces", namespace, "images")
 }
-func stepQuery(step string) url.Values { return url.Values{imported.ParamStep: {step}} }
 
 func jsonBody(value any) (*payload, error) {
 	data, err := json.Marshal(value)
@@ -91,7 +90,11 @@ func (u *Upload) request(ctx context.Context, label string, c call, response any
 	// HTTP/1.1 gives each call a connection of its own, with TCP's window. A server's HTTP/2 window is small.
 	config := rest.AddUserAgent(rest.CopyConfig(u.Config), "image-import")
 	config.NextProtos = []string{"http/1.1"}
-	config.WrapTransport = transport.Wrappers(watchServer, config.WrapTransport)
+	var connections http.RoundTripper // below kubectl's wrappers, through which client-go finds none
+	config.WrapTransport = transport.Wrappers(func(next http.RoundTripper) http.RoundTripper {
+		connections = next
+		return watchServer(next)
+	}, config.WrapTransport)
 	client, clientErr := rest.HTTPClientFor(config)
 	server, _, urlErr := rest.DefaultServerUrlFor(config)
 	if err := errors.Join(clientErr, urlErr); err != nil {
@@ -99,7 +102,7 @@ func (u *Upload) request(ctx context.Context, label string, c call, response any
 	}
 	// The requests do not say "Connection: close". A server would then reset an upload that it refuses,
 	// and the reset can overtake the refusal.
-	defer utilnet.CloseIdleConnectionsFor(client.Transport)
+	defer utilnet.CloseIdleConnectionsFor(connections)
 	target := server.JoinPath(c.path)
 	target.RawQuery = c.query.Encode()
 	for attempt := 1; ; attempt++ {
@@ -134,6 +137,9 @@ func (u *Upload) attempt(ctx context.Context, client *http.Client, label, target
 	resp, err := client.Do(req)
 	if err != nil {
 		return err
+	}
+	if export, isExport := response.(*Export); isExport && resp.StatusCode == http.StatusOK {
+		return export.take(resp)
 	}
 	defer resp.Body.Close()
 	decoder := json.NewDecoder(io.LimitReader(resp.Body, maxResponse))
@@ -170,6 +176,8 @@ func (u *Upload) showProgress(label string, read *atomic.Int64, size int64) (sto
 			case <-time.After(wait):
 			}
 			switch n := read.Load(); {
+			case size == unknownSize:
+				u.printf(u.ErrOut, "%s: %s\n", label, input.FormatSize(n))
 			case size == 0:
 				u.printf(u.ErrOut, "%s: working\n", label)
 			case n < size:

@@ -1,4 +1,4 @@
-// Package imagesend imports, lists and removes images through the API: those of a namespace, and an administrator's
+// Package imagesend imports, exports, lists and removes images through the API: those of a namespace, and an administrator's
 // on nodes.
 package imagesend
 
@@ -17,7 +17,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/shepherd-project/shepherd/api/base/input"
-	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/imported"
 )
 
 // parallel is how many nodes are served at once.
@@ -71,7 +71,7 @@ func (u *Upload) printf(w io.Writer, format string, args ...any) {
 	}
 }
 
-func (u *Upload) toNode(ctx context.Context, node string) (wire.ImageImport, error) {
+func (u *Upload) toNode(ctx context.Context, node string) (imported.Shipped, error) {
 	size := u.Archive.Size()
 	u.printf(u.ErrOut, "%s: sending %s\n", node, input.FormatSize(size))
 	open := func(read *atomic.Int64) io.ReadCloser {
@@ -82,7 +82,7 @@ func (u *Upload) toNode(ctx context.Context, node string) (wire.ImageImport, err
 }
 
 // store makes a call that puts images on a node.
-func (u *Upload) store(ctx context.Context, node string, c call) (result wire.ImageImport, err error) {
+func (u *Upload) store(ctx context.Context, node string, c call) (result imported.Shipped, err error) {
 	if err = u.request(ctx, node, c, &result); err == nil && len(result.Images) == 0 {
 		err = errors.New("the response names no image")
 	}
@@ -90,6 +90,9 @@ func (u *Upload) store(ctx context.Context, node string, c call) (result wire.Im
 		if img.Devices > 0 {
 			u.printf(u.ErrOut, "%s: %d device nodes skipped: containers get their own /dev\n", node, img.Devices)
 		}
+	}
+	for _, name := range result.Removed {
+		u.printf(u.ErrOut, "%s: removed the unused image %s, because the namespace's images are at their limit\n", node, name)
 	}
 	return result, err
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/base/input"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/imported"
 )
 
 const (
@@ -81,6 +82,7 @@ type symptom struct {
 	provisioning bool     // it waits for a driver to provision its volume
 	ended        bool
 	oom          bool
+	wrongCPU     bool
 	stopped      bool // its container has exited, and is not restarted
 	exitCode     int32
 	exited       time.Time
@@ -243,6 +245,7 @@ func (y *symptom) readContainers(status *corev1.PodStatus, around circumstances)
 		if found > y.stage {
 			y.stage, y.container, y.detail = found, c.Name, detail
 			y.oom = found == crashing && exit.Reason == oomKilled
+			y.wrongCPU = found == crashing && exit.Reason == imported.ReasonWrongArchitecture
 			if found == crashing {
 				y.exitCode, y.exited = exit.ExitCode, exit.FinishedAt.Time
 				y.wellUntil = earliestCrash(c.RestartCount, exit)
@@ -295,6 +298,9 @@ func (s *survey) explain(t *tally, y *symptom) *Cause {
 			"check the image name and pull secret, or import the image with `sheepctl image import FILE --all-nodes`")
 	case y.stage == misconfigured:
 		return cause("Configuration error", y.detail, configRemedy)
+	case y.wrongCPU:
+		return cause("Image is for another CPU", y.detail, "build the image for that CPU too, with `--platform linux/amd64,linux/arm64`, "+
+			"or give the pod a nodeSelector for "+corev1.LabelArchStable)
 	case y.stopped:
 		return cause("Container is not restarted", y.detail, output+"; then replace the pod, or change that policy")
 	case y.oom:
@@ -338,7 +344,7 @@ func (s *survey) explain(t *tally, y *symptom) *Cause {
 // nature takes the latest warning about the pod's setup, which may be empty.
 func (y *symptom) nature(setup warning) Nature {
 	switch {
-	case y.oom, y.stopped:
+	case y.oom, y.stopped, y.wrongCPU:
 		return Evident
 	case y.stage == crashing, y.stage == probing, y.stage == initializing, y.stage == ended && y.container != "":
 		return Program

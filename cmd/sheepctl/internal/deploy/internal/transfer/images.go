@@ -6,7 +6,6 @@ import (
 	"maps"
 	"net/http"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -65,9 +64,8 @@ func RecordedImages(configMaps []corev1.ConfigMap, nodes []*corev1.Node) (names 
 		}
 	}
 	for _, m := range configMaps {
-		for line := range strings.FieldsSeq(m.Data[wire.ImportRecordKey]) {
-			name, _, _ := strings.Cut(line, "@")
-			if name = wire.ShortImageName(name); m.Name == wire.ImportRecordName && had[name] {
+		for _, i := range imported.All(m.Data[wire.ImportRecordKey], nil) {
+			if name := wire.ShortImageName(i.Stored()); m.Name == wire.ImportRecordName && had[name] {
 				names = append(names, name)
 			}
 		}

@@ -1,4 +1,4 @@
-package image
+package imageformat
 
 import (
 	"runtime"
@@ -12,9 +12,12 @@ import (
 // allVariants has the variants of all architectures, each in the order of cpuVariants.
 var allVariants = []string{"", "1", "2", "3", "4", "8", "8.0", "8.1", "8.2", "8.3", "8.4", "8.5", "9", "9.0"}
 
-// choosePlatform picks this machine's entry of an index.
-func choosePlatform(list []v1.Descriptor) (v1.Descriptor, bool) {
-	return chooseVariant(list, runtime.GOARCH, cpuVariants())
+// choosePlatform picks an entry of an index for an architecture, or for this machine's CPU if that is "".
+func choosePlatform(list []v1.Descriptor, architecture string) (v1.Descriptor, bool) {
+	if architecture == "" {
+		return chooseVariant(list, runtime.GOARCH, cpuVariants())
+	}
+	return chooseVariant(list, architecture, allVariants)
 }
 
 // chooseVariant takes the first of variants that the index has, and else an entry without a platform.

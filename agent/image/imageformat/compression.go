@@ -1,4 +1,4 @@
-package image
+package imageformat
 
 import (
 	"bufio"
@@ -15,12 +15,12 @@ import (
 
 // How far a stream may refer back, in bytes. The decoder allocates that much.
 const (
-	maxWindow     = 32 << 20 // zstd
+	MaxWindow     = 32 << 20 // zstd
 	maxDictionary = 64 << 20 // xz -9
 )
 
-// decompress recognises gzip, zstd, xz and bzip2 by their first bytes.
-func decompress(r io.Reader) (io.Reader, func(), error) {
+// Decompress recognises gzip, zstd, xz and bzip2 by their first bytes.
+func Decompress(r io.Reader) (io.Reader, func(), error) {
 	br := bufio.NewReaderSize(r, 64<<10)
 	magic, err := br.Peek(10)
 	if err != nil && !errors.Is(err, io.EOF) {
@@ -37,7 +37,7 @@ func decompress(r io.Reader) (io.Reader, func(), error) {
 		}
 		return z, func() { z.Close() }, nil
 	case at(0, "\x28\xb5\x2f\xfd"), at(1, "\x2a\x4d\x18") && magic[0]&0xf0 == 0x50: // a skippable frame may come first
-		z, err := zstd.NewReader(br, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true), zstd.WithDecoderMaxWindow(maxWindow))
+		z, err := zstd.NewReader(br, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true), zstd.WithDecoderMaxWindow(MaxWindow))
 		if err != nil {
 			return nil, nil, fmt.Errorf("%w: zstd: %w", ErrArchive, err)
 		}
