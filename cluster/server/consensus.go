@@ -8,6 +8,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/base/backoff"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/consensus"
+	"github.com/shepherd-project/shepherd/cluster/health/recorder"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -27,7 +28,11 @@ type apiConsensus struct {
 }
 
 func (c apiConsensus) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
-	return c.srv.commit(ctx, cmd)
+	result, err := c.srv.commit(ctx, cmd)
+	if user := recorder.UserOf(ctx); user != "" && err == nil && result.Code == fsm.OK {
+		c.srv.monitor.NoteUser(user, result.Objects)
+	}
+	return result, err
 }
 
 func (c apiConsensus) ReadIndex(ctx context.Context) error {

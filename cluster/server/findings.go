@@ -93,5 +93,9 @@ func (srv *instance) serveMonitorLink(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, errUpkeep.Error(), http.StatusServiceUnavailable)
 		return
 	}
+	if r.URL.Path == monitor.PathUsers {
+		srv.monitor.ServeUsers(w, r)
+		return
+	}
 	srv.monitor.ServeLink(w, r)
 }

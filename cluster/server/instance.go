@@ -231,6 +231,7 @@ func (srv *instance) startNode() error {
 	links.HandleFunc("GET "+backup.PathReport, srv.serveBackupLink)
 	links.HandleFunc("GET "+findings.Path, srv.serveMonitorLink)
 	links.HandleFunc("GET "+wire.PathDiagnosis, srv.serveMonitorLink)
+	links.HandleFunc("GET "+monitor.PathUsers, srv.serveMonitorLink)
 	links.HandleFunc("GET "+history.Path, srv.serveHistoryLink)
 	if memory := srv.cfg.API.MemoryLimit; memory != nil {
 		links.Handle("GET "+storagequota.Path, storagequota.Handler(cfg.ID, memory))

@@ -48,8 +48,10 @@ type Lead struct {
 	Message string `json:"message,omitempty"`
 	// CausedBy is the proven cause of a suspect's own trouble, or nil.
 	CausedBy *Lead `json:"causedBy,omitempty"`
-	// By is the field manager that has made a change, such as "helm". It is "" if the object does not show it.
+	// By is the user who has made a change. If the server does not know that, it is the field manager, or "".
 	By string `json:"by,omitempty"`
+	// Revision is that of a change in the store.
+	Revision uint64 `json:"-"`
 
 	// unquoted is as in a finding.
 	unquoted string
@@ -64,6 +66,14 @@ const (
 	Edited  Action = "edited"
 	Deleted Action = "deleted"
 )
+
+func (l Lead) changeText() string {
+	what := l.Subject + " was " + string(l.Action)
+	if l.By != "" {
+		what += " by " + l.By
+	}
+	return join(what, l.fieldsText())
+}
 
 func (l Lead) fieldsText() string {
 	if l.MoreFields {
@@ -113,8 +123,7 @@ func (l *Leads) Lines(zone *time.Location) (lines []string) {
 	date := func(t time.Time) string { return t.In(zone).Format("Jan 02 15:04:05 MST") }
 	addChanges := func(label string, changes []Lead) {
 		for _, c := range changes {
-			what := join(c.Subject+" was "+string(c.Action), c.fieldsText())
-			lines = append(lines, label+": "+date(c.Time)+" "+what)
+			lines = append(lines, label+": "+date(c.Time)+" "+c.changeText())
 		}
 	}
 	if l.CauseUnknown {

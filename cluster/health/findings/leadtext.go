@@ -72,12 +72,7 @@ func changeTable(changes []Lead, distance func(time.Time) time.Duration) (lines 
 		width = max(width, len(Duration(distance(c.Time))))
 	}
 	for _, c := range changes {
-		what := c.Subject + " was " + string(c.Action)
-		if c.By != "" {
-			what += " by " + c.By
-		}
-		what = join(what, c.fieldsText())
-		lines = append(lines, fmt.Sprintf("  %*s  %s", width, Duration(distance(c.Time)), what))
+		lines = append(lines, fmt.Sprintf("  %*s  %s", width, Duration(distance(c.Time)), c.changeText()))
 	}
 	return lines
 }

@@ -68,6 +68,8 @@ const (
 	Namespace Kind = "namespace"
 	// Deletion is a user's deletion of another object than a namespace.
 	Deletion Kind = "deletion"
+	// Edit is a user's change of a Secret, a role or a role binding.
+	Edit Kind = "edit"
 	// Access is a grant, its renewal or its revocation.
 	Access Kind = "access"
 	// Unknown is a span of Report.Unknown. Only incidents have such events.

@@ -166,3 +166,30 @@ func TestJournalSaysThatAnEditHasMoreFields(t *testing.T) {
 		}
 	}
 }
+
+func TestChangesNameTheirUsers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		follower := journal.New(f.cfg.Store, f.cfg.Logger)
+		write := func(namespace, name, user string) {
+			f.put(&corev1.ConfigMap{ObjectMeta: byUser(namespace, name)})
+			f.NoteUser(user, []*fsm.Object{f.cfg.Store.View().Get(fsm.Key{Resource: "configmaps", Namespace: namespace, Name: name})})
+		}
+		write("ns", "settings", "shepherd:user:alice")
+		for i := range 3000 { // a busy namespace does not push out the users of another
+			if write("busy", fmt.Sprint("c", i), "ci"); i%100 == 0 {
+				f.journal.Snapshot()
+				follower.Snapshot()
+			}
+		}
+		if lacks, _ := follower.LacksUsers(0); !lacks {
+			t.Error("the follower would not ask")
+		}
+		follower.AddUsers(f.journal.Users(0))
+		for _, j := range []*journal.Journal{f.journal, follower} {
+			if changes, _ := j.Snapshot().Changes("ns"); len(changes) != 1 || changes[0].By != "alice" {
+				t.Errorf("the changes are %+v", changes)
+			}
+		}
+	})
+}

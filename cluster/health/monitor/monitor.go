@@ -140,9 +140,6 @@ func New(cfg Config) (*Monitor, error) {
 	}, err
 }
 
-// FollowChanges runs on every server, until ctx ends.
-func (m *Monitor) FollowChanges(ctx context.Context) { m.journal.Follow(ctx) }
-
 // Subscribe returns a channel with the leader's newest report. A report comes only after the first round of
 // probes in its term. A finding that it lacks has ended, unless Report.Unchecked says otherwise.
 func (m *Monitor) Subscribe() <-chan *findings.Report {

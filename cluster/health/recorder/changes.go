@@ -47,6 +47,12 @@ func WithUser(ctx context.Context, req *wire.Request) context.Context {
 	return context.WithValue(ctx, senderKey{}, sender{user: req.User, deletes: req.Method == http.MethodDelete})
 }
 
+// UserOf returns the user whom WithUser has named, or "".
+func UserOf(ctx context.Context) string {
+	from, _ := ctx.Value(senderKey{}).(sender)
+	return from.user
+}
+
 // change is one operation of a command, before it is proposed.
 type change struct {
 	sender
@@ -82,7 +88,7 @@ func isNoted(key fsm.Key, from sender) bool {
 	case from.deletes:
 		return deletedKinds[key.Resource] != ""
 	}
-	return from.user != "" && isWorkload(key)
+	return from.user != "" && (isWorkload(key) || editedKinds[key.Resource] != "")
 }
 
 // entry returns the object to store for the change. Its data is nil if there is none.
@@ -92,11 +98,15 @@ func (c change) entry() (key fsm.Key, data []byte, err error) {
 	case c.op.Key.Resource == "namespaces":
 		note, err = c.namespaceNote()
 	case isOfGrant(c.op.Key):
-		note, err = c.accessNote()
+		if note, err = c.accessNote(); note == nil && err == nil && c.user != "" { // the grant's other roles, or an edit by hand
+			note, err = c.editNote()
+		}
 	case c.deletes:
 		note, err = c.deletionNote()
 	case c.op.Key.Resource == "persistentvolumes":
 		note, err = c.erasureNote()
+	case editedKinds[c.op.Key.Resource] != "":
+		note, err = c.editNote()
 	default:
 		return c.author()
 	}
@@ -147,7 +157,7 @@ func withEntry(view *fsm.View, cmd fsm.Command, key fsm.Key, data []byte) fsm.Co
 func (t *term) trimNotes(ctx context.Context, view *fsm.View) error {
 	const perCommand = 1000
 	surplus := slices.Concat(surplusNotes(view, history.Namespace, 0), surplusNotes(view, history.Access, 0),
-		surplusNotes(view, history.Rollout, 0), surplusDeletions(view))
+		surplusNotes(view, history.Rollout, 0), surplusByNamespace(view, history.Deletion), surplusByNamespace(view, history.Edit))
 	for ops := range slices.Chunk(surplus, perCommand) {
 		if err := t.propose(ctx, fsm.Command{Term: t.number, Ops: ops}); err != nil {
 			return fmt.Errorf("drop the oldest notes about changes: %w", err)

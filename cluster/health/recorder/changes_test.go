@@ -202,3 +202,26 @@ func TestGrants(t *testing.T) {
 		m.wantEvents(t, tenant("shop"), history.Access)
 	})
 }
+
+func TestEditsHaveTheirUsersAndNoValues(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMember(t, newServer(), "a")
+		secret := &corev1.Secret{ObjectMeta: metaOf("shop", "login"), Data: map[string][]byte{"user": []byte("web"), "password": nil}}
+		m.send(t, "ann", http.MethodPost, secret)
+		secret.Data["password"] = []byte("hunter")
+		m.send(t, "bob", http.MethodPut, secret)
+		secret.Labels = map[string]string{"only": "metadata"}
+		m.send(t, "bob", http.MethodPut, secret)
+		secret.Data["password"] = []byte("renewed")
+		m.send(t, "system:serviceaccount:shop:operator", http.MethodPut, secret)
+		binding := &rbacv1.RoleBinding{ObjectMeta: metaOf("shop", "team")}
+		m.send(t, "ann", http.MethodPost, binding)
+		binding.Subjects = []rbacv1.Subject{{Kind: rbacv1.UserKind, Name: "friend"}}
+		m.send(t, "cy", http.MethodPut, binding)
+		m.send(t, "ann", http.MethodDelete, binding)
+		m.wantEvents(t, tenant("shop"), history.Edit, "secret/shop/login: it was edited; by bob",
+			"rolebinding/shop/team: it was created; by ann", "rolebinding/shop/team: it was edited; by cy")
+		m.wantEvents(t, tenant("shop"), history.Deletion, "rolebinding/shop/team: it was deleted; by ann")
+		m.wantEvents(t, tenant("blog"), history.Edit)
+	})
+}

@@ -27,6 +27,7 @@ var deletedKinds = map[string]string{
 	"services": "service", "ingresses.networking.k8s.io": "ingress", "networkpolicies.networking.k8s.io": "networkpolicy",
 	"gateways.gateway.networking.k8s.io": "gateway", "httproutes.gateway.networking.k8s.io": "httproute",
 	"customresourcedefinitions.apiextensions.k8s.io": "crd",
+	bindingResource: "rolebinding", grantResource: "clusterrolebinding", roleResource: "role", clusterRoleResource: "clusterrole",
 }
 
 // deletionNote returns nil for what is deleted as a routine.
@@ -75,10 +76,10 @@ func (c change) erasureNote() (*history.Event, error) {
 	return &e, nil
 }
 
-// surplusDeletions first drops the oldest notes of the namespace that has the most. So a tenant cannot push out
+// surplusByNamespace first drops the oldest notes of the namespace that has the most. So a tenant cannot push out
 // those of another.
-func surplusDeletions(view *fsm.View) []fsm.Op {
-	notes := slices.SortedFunc(view.List(noteResource, string(history.Deletion)), newestFirst)
+func surplusByNamespace(view *fsm.View, kind history.Kind) []fsm.Op {
+	notes := slices.SortedFunc(view.List(noteResource, string(kind)), newestFirst)
 	newer := map[*fsm.Object]int{} // how many notes of its namespace are newer
 	counts := map[string]int{}
 	for _, o := range notes {

@@ -4,9 +4,10 @@
 //	draft.go       copies what is not stored yet to the other servers' memory, so that it outlives the leader
 //	rollouts.go    finds rollouts in the store
 //	notes.go       stores what sheepctl reports: drills and commands
-//	changes.go     adds what the next four files find to the commands of the API and the controllers
+//	changes.go     adds what the next five files find to the commands of the API and the controllers
 //	namespaces.go  the deletion or the restore of a namespace
 //	deletions.go   a user's deletion of another object
+//	edits.go       a user's change of a Secret, a role or a role binding
 //	grants.go      a grant, its renewal and its revocation
 //	authors.go     the user of a rollout
 //

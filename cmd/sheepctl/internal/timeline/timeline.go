@@ -12,6 +12,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/duration"
 
+	"github.com/shepherd-project/shepherd/api/wire/access"
 	"github.com/shepherd-project/shepherd/cluster/health/findings"
 	"github.com/shepherd-project/shepherd/cluster/health/history"
 	"github.com/shepherd-project/shepherd/cmd/internal/screen"
@@ -193,7 +194,7 @@ func describe(e history.Event, subjects map[string]string) string {
 		parts = append(parts, "caused by "+cause)
 	}
 	if e.User != "" {
-		parts = append(parts, "by "+e.User)
+		parts = append(parts, "by "+access.ShortName(e.User))
 	}
 	return strings.Join(parts, "; ")
 }

@@ -1,6 +1,7 @@
 package journal
 
 import (
+	"github.com/shepherd-project/shepherd/api/wire/access"
 	"github.com/shepherd-project/shepherd/cluster/health/findings"
 	"github.com/shepherd-project/shepherd/cluster/health/internal/movedtags"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -21,7 +22,7 @@ func (j *Journal) addMovedTags(added map[string][]findings.Lead, removed map[str
 	for _, move := range moves {
 		added[namespace] = append(added[namespace], findings.Lead{
 			Subject: findings.ImageSubject(move.Image), Resource: pods, Namespace: namespace, Time: at,
-			Action: findings.Edited, Fields: []string{"digest"}, By: move.User,
+			Action: findings.Edited, Fields: []string{"digest"}, By: access.ShortName(move.User), Revision: e.Revision,
 		})
 	}
 	return err

@@ -2,8 +2,7 @@
 // own store, so a new leader has them at once, and nothing is written. A change has no value of any field.
 //
 // The journal has the last 32 changes of each of 500 namespaces. It leaves out statuses, events, Leases, what
-// controllers derive, and the deletion of a controller's pod. A change names its field manager if the object shows
-// one, which a deletion never does.
+// controllers derive, and the deletion of a controller's pod. A change names its user; see users.go.
 package journal
 
 import (
@@ -41,6 +40,11 @@ type Journal struct {
 	mu       sync.Mutex // guards what follows
 	position uint64
 	memory   memory
+	// pruneAt is the number of users at which those of forgotten changes are dropped.
+	pruneAt int
+
+	notedMu sync.Mutex        // taken after mu
+	noted   map[uint64]string // users that are not in the memory yet
 }
 
 // memory implements findings.Journal.
@@ -49,6 +53,7 @@ type memory struct {
 	since, evicted time.Time
 	pages          map[string]page // by namespace, or "" for cluster-wide policy, or findings.NodeChanges
 	departures     map[departure]time.Time
+	users          map[uint64]string // by the revision of their change
 }
 
 // page is replaced, never changed, so a snapshot may share it.
@@ -65,8 +70,8 @@ type departure struct {
 
 // New begins with the store's present state.
 func New(store *fsm.Store, logger hclog.Logger) *Journal {
-	j := &Journal{store: store, logger: logger}
-	j.memory = memory{pages: map[string]page{}, departures: map[departure]time.Time{}}
+	j := &Journal{store: store, logger: logger, noted: map[uint64]string{}}
+	j.memory = memory{pages: map[string]page{}, departures: map[departure]time.Time{}, users: map[uint64]string{}}
 	j.skipLocked()
 	return j
 }
@@ -99,10 +104,12 @@ func (j *Journal) Snapshot() findings.Journal {
 	maps.DeleteFunc(j.memory.departures, func(_ departure, at time.Time) bool { return now.Sub(at).Abs() > time.Hour })
 	copied := j.memory
 	copied.pages, copied.departures = maps.Clone(copied.pages), maps.Clone(copied.departures)
+	copied.users = maps.Clone(copied.users)
 	return &copied
 }
 
 func (j *Journal) catchUpLocked() {
+	defer j.takeUsersLocked()
 	for last := j.store.View().Revision(); j.position < last; {
 		var events []fsm.Event
 		cursor, err := j.store.Cursor(j.position)
@@ -147,7 +154,7 @@ func (j *Journal) readLocked(events []fsm.Event) (errs error) {
 		change, err := changeOf(e)
 		errs = errors.Join(errs, err, j.memory.noteDeparture(e, at))
 		if change != nil {
-			change.Time = at
+			change.Time, change.Revision = at, e.Revision
 			added[namespace] = append(added[namespace], *change)
 			ofObject[key]++
 		}
@@ -205,9 +212,9 @@ func (m *memory) Changes(namespace string) ([]findings.Lead, time.Time) {
 		p.since = m.evicted
 	}
 	if m.since.After(p.since) {
-		return p.changes, m.since
+		p.since = m.since
 	}
-	return p.changes, p.since
+	return m.withUsers(p.changes), p.since
 }
 
 func (m *memory) Departure(controller types.UID, node string) time.Time {

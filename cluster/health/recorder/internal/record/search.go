@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/shepherd-project/shepherd/api/wire/access"
 	"github.com/shepherd-project/shepherd/cluster/health/history"
 )
 
@@ -60,7 +61,7 @@ func textsOf(e history.Event, cause string) []string {
 		texts = append(texts, "ongoing")
 	}
 	if e.User != "" {
-		texts = append(texts, "by "+e.User)
+		texts = append(texts, "by "+access.ShortName(e.User), e.User)
 	}
 	if e.Repeats > 0 {
 		texts = append(texts, fmt.Sprintf("on and off, %d times", e.Repeats+1))

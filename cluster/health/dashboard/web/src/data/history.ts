@@ -20,6 +20,7 @@ export interface HistoryEvent extends Span {
     | "command"
     | "namespace"
     | "deletion"
+    | "edit"
     | "access"
     | "unknown";
   status: Tone;

@@ -103,7 +103,7 @@ function Description({ event: e, cause, children }: DescriptionProps) {
   const notes = [
     e.lostSeconds !== undefined && `${e.lostSeconds} s lost`,
     e.repeats && `on and off, ${e.repeats + 1} times`,
-    e.user && `by ${e.user}`,
+    e.user && `by ${e.user.replace(/^shepherd:user:/, "")}`,
     e.detail,
     cause && `caused by ${cause}`,
   ].filter(Boolean);

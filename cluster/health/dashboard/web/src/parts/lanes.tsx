@@ -11,7 +11,7 @@ const lanes = ["Failures", "Warnings", "Maintenance", "Releases"] as const;
 function laneOf({ status, cause }: Incident): (typeof lanes)[number] | undefined {
   if (cause.kind === "unknown") return undefined;
   if (status === "failed") return "Failures";
-  if (["rollout", "namespace", "deletion"].includes(cause.kind)) return "Releases";
+  if (["rollout", "namespace", "deletion", "edit"].includes(cause.kind)) return "Releases";
   return status === "ok" || cause.kind === "drill" || cause.kind === "command" ? "Maintenance" : "Warnings";
 }
 
