@@ -79,8 +79,10 @@ type Source struct {
 	Name    string
 	// Admin tells whether a request comes from an administrator: a backup holds
 	// the CA's key.
-	Admin  func(*http.Request) bool
-	Logger hclog.Logger
+	Admin func(*http.Request) bool
+	// KeyHolder reports whether an Admin may also choose the passphrase. If it is nil, each one may.
+	KeyHolder func(*http.Request) bool
+	Logger    hclog.Logger
 }
 
 // Take reads the state, as new as everything acknowledged before, and returns
@@ -136,7 +138,7 @@ func (s *Source) content(ctx context.Context, passphrase []byte) (*content, erro
 func (s *Source) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	fail := func(code int, message string) { respond(w, s.Logger, code, wire.Error{Message: message}) }
 	if !s.Admin(r) {
-		fail(http.StatusUnauthorized, "an administrator certificate is required")
+		fail(http.StatusUnauthorized, needsCertificate)
 		return
 	}
 	h, write, err := s.Take(r.Context())

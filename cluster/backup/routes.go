@@ -45,6 +45,10 @@ const QueryCompare = "compare"
 // maxChange limits the JSON of a Change, which may hold a bundle of CA certificates.
 const maxChange = 512 << 10
 
+// needsCertificate is the refusal of what the role cluster-admin does not allow.
+const needsCertificate = "an administrator certificate is required: the backups' passphrase and downloads of backups " +
+	"need a server's admin.kubeconfig"
+
 // Register adds the paths for administrators and nodes to the API port's mux.
 func (s *Service) Register(mux *http.ServeMux) {
 	admin := func(next http.HandlerFunc) http.HandlerFunc {
@@ -52,7 +56,7 @@ func (s *Service) Register(mux *http.ServeMux) {
 			if s.cfg.Source.Admin(r) {
 				next(w, r)
 			} else {
-				s.fail(w, http.StatusUnauthorized, "an administrator certificate is required")
+				s.fail(w, http.StatusUnauthorized, needsCertificate)
 			}
 		}
 	}
@@ -90,6 +94,10 @@ func (s *Service) serveChange(w http.ResponseWriter, r *http.Request) {
 	}
 	if err != nil {
 		s.fail(w, http.StatusBadRequest, "read the change: "+err.Error())
+		return
+	}
+	if mayChoose := s.cfg.Source.KeyHolder; c.Passphrase != "" && mayChoose != nil && !mayChoose(r) {
+		s.fail(w, http.StatusUnauthorized, needsCertificate)
 		return
 	}
 	switch info, err := s.change(r.Context(), c); {

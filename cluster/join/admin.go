@@ -15,12 +15,16 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/pki"
 )
 
-// administer serves an administrator's request about a member.
+func (g *Gate) mayAdminister(r *http.Request) error {
+	if g.cfg.IsAdministrator != nil && g.cfg.IsAdministrator(r) {
+		return nil
+	}
+	return g.only(pki.RoleAdmin)(r)
+}
+
+// administer serves an administrator's request about a member, after mayAdminister.
 func (g *Gate) administer(do func(context.Context, wire.MemberRequest) (any, error)) func(*http.Request, []byte) (any, error) {
 	return func(r *http.Request, body []byte) (any, error) {
-		if _, err := g.caller(r, pki.RoleAdmin); err != nil {
-			return nil, err
-		}
 		var req wire.MemberRequest
 		if err := json.Unmarshal(body, &req); err != nil || req.Name == "" {
 			return nil, refuse(http.StatusBadRequest, "malformed request: the name of a server is needed")

@@ -86,6 +86,8 @@ type GateConfig struct {
 	Cluster Membership
 	// Agents delay the removal of a server. Nil: nothing does.
 	Agents Agents
+	// IsAdministrator reports whether a request without an administrator certificate may change the members. Nil: none may.
+	IsAdministrator func(*http.Request) bool
 	// Name is the server's, and DataDir holds its token files.
 	Name, DataDir string
 	// CertificateTTL and TokenTTL are the lives of what the gate gives out.
@@ -142,8 +144,8 @@ func (g *Gate) Register(mux *http.ServeMux) {
 	mux.HandleFunc("POST "+wire.PathJoin, g.serve(g.checkBearer, g.join))
 	mux.HandleFunc("POST "+wire.PathRenew, g.serve(g.mayRenew, g.renew))
 	mux.HandleFunc("POST "+pathMembers, g.serve(g.only(pki.RoleServer), g.member))
-	mux.HandleFunc("POST "+wire.PathRemove, g.serve(g.only(pki.RoleAdmin), g.administer(g.remove)))
-	mux.HandleFunc("POST "+wire.PathPromote, g.serve(g.only(pki.RoleAdmin), g.administer(g.promote)))
+	mux.HandleFunc("POST "+wire.PathRemove, g.serve(g.mayAdminister, g.administer(g.remove)))
+	mux.HandleFunc("POST "+wire.PathPromote, g.serve(g.mayAdminister, g.administer(g.promote)))
 	mux.HandleFunc("POST "+wire.PathRotateToken, g.serve(g.only(pki.RoleAdmin), g.rotateToken))
 	mux.HandleFunc("POST "+PathAdminCertificate, g.serve(g.only(pki.RoleAdmin), g.issueAdmin))
 	mux.HandleFunc("POST "+PathRotateAdmin, g.serve(g.only(pki.RoleAdmin), g.rotateAdmin))

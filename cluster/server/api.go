@@ -64,7 +64,8 @@ func (srv *instance) startAPI() (err error) {
 	srv.gate, err = join.NewGate(join.GateConfig{
 		CA: srv.home.CA, Keys: srv.home.Keys, Store: srv.store, Cluster: srv.node, Name: srv.home.Name(), DataDir: srv.cfg.DataDir,
 		CertificateTTL: srv.cfg.CertificateTTL, TokenTTL: srv.cfg.TokenTTL, Agents: srv.serverList, Logger: srv.logger,
-		OwnCA: srv.describeCA, Source: srv.home.Server, Dial: srv.cfg.Dial, Decoder: srv.decoder,
+		IsAdministrator: srv.isAdmin,
+		OwnCA:           srv.describeCA, Source: srv.home.Server, Dial: srv.cfg.Dial, Decoder: srv.decoder,
 	})
 	if err != nil {
 		return err
@@ -122,7 +123,7 @@ func (srv *instance) startAPI() (err error) {
 	own.HandleFunc("GET "+wire.PathDiagnosis, srv.serveDiagnosis)
 	own.HandleFunc("GET "+join.PathRotateAdmin, srv.serveRotation)
 	srv.http = &http.Server{
-		Handler: srv.dated(srv.sendAway(split(srv.byRBAC(srv.audited(own)), dashboard.Handler(srv.api)))), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 3 * time.Minute, MaxHeaderBytes: 64 << 10,
+		Handler: srv.dated(srv.sendAway(split(srv.byRBAC(srv.admitAdministrators(own)), dashboard.Handler(srv.api)))), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 3 * time.Minute, MaxHeaderBytes: 64 << 10,
 		MaxHeaderValueCount: port.MaxHeaderValues,
 		ErrorLog:            srv.logger.Named("http").StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug}),
 	}

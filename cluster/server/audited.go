@@ -27,7 +27,8 @@ func (srv *instance) audited(own http.Handler) http.Handler {
 		own.ServeHTTP(rec, r)
 		id, known := srv.identify(r)
 		refused := rec.status == http.StatusUnauthorized || rec.status == http.StatusForbidden
-		changes := known && id.Role == pki.RoleAdmin && r.Method != http.MethodGet
+		user := userOf(r)
+		changes := (user.isAdministrator || (known && id.Role == pki.RoleAdmin)) && r.Method != http.MethodGet
 		reveals := r.URL.Path == backup.Path || r.URL.Path == backup.PathPassphrase || r.URL.Path == backup.PathFile
 		if !refused && !changes && !reveals && r.URL.Path != wire.PathJoin {
 			return
@@ -38,7 +39,9 @@ func (srv *instance) audited(own http.Handler) http.Handler {
 			ResponseStatus: audit.ResponseStatus{Code: rec.status},
 			Received:       metav1.NewMicroTime(now.Add(-time.Since(start))), Reached: metav1.NewMicroTime(now),
 		}
-		if known {
+		if user.User != "" {
+			e.User = audit.User{Username: user.User, UID: user.UID, Groups: user.Groups}
+		} else if known {
 			e.User = audit.User{Username: id.User(), Groups: id.Groups()}
 		}
 		if host, _, err := net.SplitHostPort(r.RemoteAddr); err == nil {

@@ -26,6 +26,7 @@ const newClusterFile = "new-cluster"
 // newBackups makes the parts for backups. They start once the API has.
 func (srv *instance) newBackups(agents *apiserver.Streams) (err error) {
 	srv.backups = &backup.Source{CA: srv.home.CA, Store: srv.store, Cluster: srv.node, Name: srv.home.Name(), Admin: srv.isAdmin, Logger: srv.logger.Named("backup")}
+	srv.backups.KeyHolder = srv.hasAdminCertificate
 	if srv.cfg.Backups.Interval > 0 {
 		if srv.backupKeeper, err = srv.newBackupKeeper(); err != nil {
 			return err

@@ -57,8 +57,3 @@ func (srv *instance) agentOf(r *http.Request) (string, bool) {
 	id, ok := srv.identify(r)
 	return id.Name, ok && id.Role == pki.RoleAgent
 }
-
-func (srv *instance) isAdmin(r *http.Request) bool {
-	id, ok := srv.identify(r)
-	return ok && id.Role == pki.RoleAdmin
-}

@@ -12,7 +12,6 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cluster/health/findings"
 	"github.com/shepherd-project/shepherd/cluster/health/history"
-	"github.com/shepherd-project/shepherd/cluster/pki"
 )
 
 // rbacPaths are those of Shepherd's own paths that RBAC can grant.
@@ -44,7 +43,7 @@ func (srv *instance) byRBAC(own http.Handler) http.Handler {
 		case path == siteprobe.BackendPath, path == history.Path, path == history.PathNotes:
 			next = srv.api
 		case r.Method == http.MethodGet && (path == wire.PathStatus || path == wire.PathDiagnosis || path == backup.PathReport):
-			if id, known := srv.identify(r); known && id.Role == pki.RoleUser || !known && r.Header.Get("Authorization") != "" {
+			if srv.isFromUser(r) {
 				next = srv.api
 			}
 		}

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/signal"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -54,15 +55,19 @@ func newGrantCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *c
 		Long: "Write a kubeconfig with a role and an expiry. It names all servers, and works with sheepctl and kubectl.\n" +
 			"The role holds in the namespace of --namespace, or in the whole cluster without that flag.\n\n" +
 			"The roles view (reads all but Secrets), edit (also changes workloads and Secrets), admin (also\n" +
-			"manages RBAC in a namespace) and cluster-admin (every object) are built in. Backups and changes to\n" +
-			"the servers still need admin.kubeconfig.\n\n" +
+			"manages RBAC in a namespace) and cluster-admin (everything) are built in. Only the backups'\n" +
+			"passphrase, downloads of backups and the cluster's keys need admin.kubeconfig.\n\n" +
+			"With another namespace, the role is added to the grant, and all its kubeconfigs gain it. The expiry\n" +
+			"is that of the whole grant. It stays unless you give --expires, and a new file is written.\n\n" +
 			"Repeating the command with the same role and namespace renews the grant. Earlier kubeconfigs work\n" +
 			"until their own expiry, and a revocation ends them all.\n\n" +
 			"If the role can create pods, the namespace gets the Pod Security level baseline, unless it has a level,\n" +
 			"its workloads need more, or it is kube-system. Warnings say what the holder can reach beyond the role.",
-		Example: "  sheepctl access grant support\n  sheepctl access grant developer --role edit --namespace shop --expires 90d",
-		Args:    usage.Exactly(1),
+		Example: "  sheepctl access grant support\n  sheepctl access grant developer --role edit --namespace shop --expires 90d\n" +
+			"  sheepctl access grant developer --role view --namespace billing",
+		Args: usage.Exactly(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			r.HasLifetime, r.HasFile = cmd.Flags().Changed("expires"), r.File != ""
 			r.Name, r.Namespace, r.File = args[0], *c.Flags.Namespace, cmp.Or(r.File, args[0]+".kubeconfig")
 			if r.Namespace == "" && cmd.Flags().Changed("namespace") { // as from a variable that is not set
 				return errors.New("--namespace is empty: name one, or leave the flag out to grant the role in the whole cluster")
@@ -80,11 +85,7 @@ func newGrantCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *c
 			if g.PodSecurity != "" {
 				fmt.Fprintf(streams.ErrOut, "namespace %s enforces Pod Security %s: nobody can create privileged or hostPath pods there\n", r.Namespace, g.PodSecurity)
 			}
-			if g.Renewed {
-				fmt.Fprintf(streams.Out, "renewed the access of %s; earlier kubeconfigs work until they expire\n", g.Name)
-			}
-			_, err = fmt.Fprintf(streams.Out, "%s has the role %s until %s\nwrote %s; send it privately, because it works like a password\n",
-				g.Name, g.RoleText(), g.Expires.Format(time.RFC3339), r.File)
+			_, err = io.WriteString(streams.Out, describeGrant(g, r))
 			return err
 		},
 	}
@@ -94,6 +95,31 @@ func newGrantCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *c
 	f.StringVar(&r.File, "file", "", "Where to write the kubeconfig; it must not exist (default: NAME.kubeconfig)")
 	shareDurationParser(f.Lookup("expires"))
 	return cmd
+}
+
+// describeGrant says what a request has done.
+func describeGrant(g *grant.Grant, r grant.Request) string {
+	var text strings.Builder
+	if g.Added != (grant.Role{}) {
+		fmt.Fprintf(&text, "added the role %s; all earlier kubeconfigs of %s gain it\n", g.Added, g.Name)
+	}
+	if g.Renewed {
+		fmt.Fprintf(&text, "renewed the access of %s; earlier kubeconfigs work until they expire\n", g.Name)
+	}
+	fmt.Fprintf(&text, "%s has %s until %s\n", g.Name, theRoles(g), g.Expires.Format(time.RFC3339))
+	if g.HasFile {
+		fmt.Fprintf(&text, "wrote %s; send it privately, because it works like a password\n", r.File)
+	} else if r.HasLifetime {
+		fmt.Fprintf(&text, "the expiry stays, because %s exists; to extend it, repeat the command with another --file\n", r.File)
+	}
+	return text.String()
+}
+
+func theRoles(g *grant.Grant) string {
+	if len(g.Roles) > 1 {
+		return "the roles " + g.RoleText()
+	}
+	return "the role " + g.RoleText()
 }
 
 func newListGrantsCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
@@ -158,12 +184,14 @@ func newRevokeCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *
 		Short: "Revoke a kubeconfig on all servers, and close its watches and sessions",
 		Long: "Revoke a kubeconfig on all servers, and close its watches and sessions. It stays revoked when the name\n" +
 			"is granted again. What its user has created stays, service accounts and their tokens included.\n" +
+			"With --namespace it takes only the role there, or the whole grant if that is its last role.\n" +
 			"A server that is cut off from the others refuses it too, except for status, diagnosis and drills.\n" +
 			"Restoring an older backup brings the access back until it expires: revoke it again.",
 		Args: usage.AtLeastOne,
 		RunE: func(cmd *cobra.Command, names []string) error {
-			if cmd.Flags().Changed("namespace") {
-				return errors.New("a revocation ends the access to all namespaces: leave --namespace out")
+			namespace := *c.Flags.Namespace
+			if namespace == "" && cmd.Flags().Changed("namespace") { // as from a variable that is not set
+				return errors.New("--namespace is empty: name one, or leave the flag out to revoke all roles")
 			}
 			m, err := newGrantManager(c, streams.ErrOut)
 			if err != nil {
@@ -171,8 +199,18 @@ func newRevokeCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *
 			}
 			var errs []error
 			for _, name := range names {
-				err := m.Revoke(cmd.Context(), name)
-				if errs = append(errs, err); err == nil {
+				var left *grant.Grant
+				if namespace == "" {
+					err = m.Revoke(cmd.Context(), name)
+				} else {
+					left, err = m.RevokeIn(cmd.Context(), name, namespace)
+				}
+				switch {
+				case err != nil:
+					errs = append(errs, err)
+				case left != nil:
+					fmt.Fprintf(streams.Out, "revoked the role of %s in namespace %s; %[1]s keeps %[3]s\n", name, namespace, theRoles(left))
+				default:
 					fmt.Fprintf(streams.Out, "revoked the access of %s\n", name)
 				}
 			}

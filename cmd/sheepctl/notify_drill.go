@@ -19,7 +19,7 @@ const (
 )
 
 // quietForDrill keeps a drill's problems from being announced until end is called, which announces
-// the drill's failure instead, if it has one. Without an administrator's certificate it does nothing, and
+// the drill's failure instead, if it has one. For a user who is no administrator it does nothing, and
 // the servers stay quiet only around each fault.
 func quietForDrill(ctx context.Context, c *apiclient.Client, warnings io.Writer) (end func(failure error)) {
 	call := func(ctx context.Context, path string, req notification.Request) (notification.Status, error) {

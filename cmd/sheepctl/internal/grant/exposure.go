@@ -65,7 +65,10 @@ func (m *Manager) confine(ctx context.Context, g *Grant, namespace string) error
 	for _, e := range found {
 		m.warn("%s %s. Remedy: %s", g.Name, e.Reach, e.Remedy)
 	}
-	return err
+	if err != nil || namespace == "" {
+		return err
+	}
+	return m.warnOfNetwork(ctx, g.Name, a.bindings.of(g.User))
 }
 
 // auditor finds exposures.
@@ -156,7 +159,7 @@ func (a *auditor) throughAccounts(own bindings, namespace string) []Exposure {
 	for _, b := range a.bindings {
 		account := b.account(namespace)
 		if account != "" && b.role != (Role{Name: issuerRole}) && !own.in(b.role.Namespace).cover(b.rules) {
-			wider = append(wider, fmt.Sprintf("%s (%s, by the binding %s)", account, b.role.text(), b.name))
+			wider = append(wider, fmt.Sprintf("%s (%s, by the binding %s)", account, b.role, b.name))
 		}
 	}
 	if len(wider) == 0 {

@@ -9,6 +9,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"slices"
 	"time"
 
 	authorizationv1 "k8s.io/api/authorization/v1"
@@ -37,10 +38,12 @@ type Request struct {
 	Namespace string // "" for the whole cluster
 	Lifetime  time.Duration
 	File      string // the kubeconfig; it must not exist
+	// HasLifetime and HasFile say that the user has chosen those. A role that is added to a grant takes no default for them.
+	HasLifetime, HasFile bool
 }
 
-// Grant creates a grant or renews an equal one, and writes its kubeconfig once a server has accepted the token.
-// After an error there is no such file, and the user's access is as before.
+// Grant creates a grant, renews an equal one, or adds a role in another namespace. It writes the kubeconfig once a server
+// has accepted the token. After an error there is no such file, and the user's access is as before.
 func (m *Manager) Grant(ctx context.Context, r Request) (_ *Grant, err error) {
 	if err := access.CheckName(r.Name); err != nil {
 		return nil, err
@@ -62,46 +65,62 @@ func (m *Manager) Grant(ctx context.Context, r Request) (_ *Grant, err error) {
 	if err := support.CheckMembers(servers.Members); err != nil { // it might not enforce the grant's limits
 		return nil, err
 	}
-	if _, err := os.Lstat(r.File); err == nil {
-		return nil, fmt.Errorf("%s exists: remove it, or name another file with --file", r.File)
-	}
-	binding, undo, err := m.createOrRenew(ctx, r, role)
+	p, err := m.plan(ctx, r, role)
 	if err != nil {
 		return nil, err
 	}
+	var undos []undo
 	defer func() {
-		if err != nil {
-			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), serverTimeout) // also after an interrupt
-			defer cancel()
-			err = errors.Join(err, undo(ctx))
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), serverTimeout) // also after an interrupt
+		defer cancel()
+		for _, undo := range slices.Backward(undos) {
+			if err != nil {
+				err = errors.Join(err, undo(ctx))
+			}
 		}
 	}()
-	_, renewed := binding.Annotations[access.AnnotationRenewed]
-	if !renewed {
-		if err := m.bindInNamespace(ctx, binding, r.Namespace, role); err != nil {
+	binding, undo, err := m.store(ctx, r, role, p)
+	if err != nil {
+		return nil, err
+	}
+	undos = append(undos, undo)
+	if p.old == nil {
+		if err := m.removeRoleBindings(ctx, binding.Name); err != nil {
 			return nil, err
 		}
 	}
-	kubeconfig, err := m.kubeconfig(ctx, r, binding, servers.Servers)
-	if err != nil {
-		return nil, err
+	if p.writesFile {
+		kubeconfig, err := m.kubeconfig(ctx, r, binding, servers.Servers)
+		if err == nil {
+			err = writeNew(r.File, kubeconfig)
+		}
+		if err != nil {
+			return nil, err
+		}
+		undos = append(undos, func(context.Context) error { return os.Remove(r.File) })
+	}
+	if p.addsRole || (p.old == nil && r.Namespace != "") {
+		if undo, err = m.bindInNamespace(ctx, binding, r.Namespace, role); err != nil {
+			return nil, err
+		}
+		undos = append(undos, undo)
 	}
 	grant, err := m.describe(ctx, binding)
 	if err != nil {
 		return nil, err
 	}
-	grant.Renewed = renewed
-	if len(grant.Roles) > 1 {
-		m.warn("other bindings also name the user %s, and give it more than the role %s", grant.User, r.Role)
+	grant.Renewed, grant.HasFile = p.renews, p.writesFile
+	if p.addsRole {
+		grant.Added = Role{Name: r.Role, Namespace: r.Namespace}
 	}
-	if err := writeNew(r.File, kubeconfig); err != nil {
-		return nil, err
+	if p.old == nil && len(grant.Roles) > 1 {
+		m.warn("other bindings also name the user %s, and give it more than the role %s", grant.User, r.Role)
 	}
 	err = m.confine(ctx, grant, r.Namespace) // last, so that a bad request labels no namespace
 	if apierrors.IsForbidden(err) {
 		m.warn("if the role can create pods, %s %s: Pod Security could not be checked and enforced: %v. Remedy: have an administrator run `sheepctl doctor`", r.Name, becomeRoot, err)
 	} else if err != nil {
-		return nil, errors.Join(fmt.Errorf("enforce Pod Security: %w", err), os.Remove(r.File))
+		return nil, fmt.Errorf("enforce Pod Security: %w", err)
 	}
 	return grant, nil
 }
@@ -146,21 +165,22 @@ func (m *Manager) findRole(ctx context.Context, r Request) (rbacv1.RoleRef, erro
 	return ref, err
 }
 
-// createOrRenew stores the grant, in place of an expired one. undo takes that back.
-func (m *Manager) createOrRenew(ctx context.Context, r Request, role rbacv1.RoleRef) (
-	binding *rbacv1.ClusterRoleBinding, undo func(context.Context) error, err error,
-) {
-	old, err := m.Client.RbacV1().ClusterRoleBindings().Get(ctx, access.UserPrefix+r.Name, metav1.GetOptions{})
-	if err == nil {
-		if expires, err := access.Expiry(old); err != nil || time.Now().Before(expires) {
-			return m.renew(ctx, r, role, old)
+// undo takes one step of a failed command back.
+type undo func(context.Context) error
+
+// store creates the grant, in place of an expired one, or renews it.
+func (m *Manager) store(ctx context.Context, r Request, role rbacv1.RoleRef, p plan) (*rbacv1.ClusterRoleBinding, undo, error) {
+	switch {
+	case p.renews:
+		return m.renew(ctx, r, p.old, p.now)
+	case p.old != nil:
+		return p.old, func(context.Context) error { return nil }, nil
+	case p.expired != nil:
+		if err := m.remove(ctx, p.expired); err != nil {
+			return nil, nil, err
 		}
-		err = m.remove(ctx, old)
 	}
-	if ignoreNotFound(err) != nil {
-		return nil, nil, err
-	}
-	binding, err = m.create(ctx, r, role)
+	binding, err := m.create(ctx, r, role)
 	return binding, func(ctx context.Context) error { return m.undo(ctx, r.Name, binding) }, err
 }
 
@@ -171,23 +191,29 @@ func (m *Manager) create(ctx context.Context, r Request, role rbacv1.RoleRef) (*
 	}
 	return bindings.Create(ctx, &rbacv1.ClusterRoleBinding{
 		ObjectMeta: metav1.ObjectMeta{Name: user, Annotations: map[string]string{access.AnnotationLifetime: r.Lifetime.String()}},
-		Subjects:   []rbacv1.Subject{{APIGroup: rbacv1.GroupName, Kind: rbacv1.UserKind, Name: user}},
+		Subjects:   []rbacv1.Subject{userSubject(user)},
 		RoleRef:    role,
 	}, metav1.CreateOptions{})
 }
 
-// bindInNamespace gives the grant its RoleBinding, if it has a namespace. Those of an earlier grant
-// may still wait for the garbage collector, and must not add to this one.
-func (m *Manager) bindInNamespace(ctx context.Context, grant *rbacv1.ClusterRoleBinding, namespace string, role rbacv1.RoleRef) error {
-	if err := m.removeRoleBindings(ctx, grant.Name); err != nil || namespace == "" {
-		return err
-	}
+// bindInNamespace gives the grant a RoleBinding.
+func (m *Manager) bindInNamespace(ctx context.Context, grant *rbacv1.ClusterRoleBinding, namespace string, role rbacv1.RoleRef) (undo, error) {
 	owner := metav1.OwnerReference{APIVersion: rbacv1.SchemeGroupVersion.String(), Kind: "ClusterRoleBinding", Name: grant.Name, UID: grant.UID}
-	_, err := m.Client.RbacV1().RoleBindings(namespace).Create(ctx, &rbacv1.RoleBinding{
+	bindings := m.Client.RbacV1().RoleBindings(namespace)
+	binding, err := bindings.Create(ctx, &rbacv1.RoleBinding{
 		ObjectMeta: metav1.ObjectMeta{Name: grant.Name, OwnerReferences: []metav1.OwnerReference{owner}},
-		Subjects:   grant.Subjects, RoleRef: role,
+		Subjects:   []rbacv1.Subject{userSubject(grant.Name)}, RoleRef: role,
 	}, metav1.CreateOptions{})
-	return err
+	return func(ctx context.Context) error {
+		if err := bindings.Delete(ctx, grant.Name, *metav1.NewPreconditionDeleteOptions(string(binding.UID))); ignoreNotFound(err) != nil {
+			return fmt.Errorf("the role remains; run `sheepctl access revoke %s -n %s`: %w", access.ShortName(grant.Name), namespace, err)
+		}
+		return nil
+	}, err
+}
+
+func userSubject(user string) rbacv1.Subject {
+	return rbacv1.Subject{APIGroup: rbacv1.GroupName, Kind: rbacv1.UserKind, Name: user}
 }
 
 // undo removes a new grant.

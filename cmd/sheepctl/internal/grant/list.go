@@ -27,8 +27,11 @@ type Grant struct {
 
 	// PodSecurity is the level that Manager.Grant has found or set in the namespace, or "".
 	PodSecurity string `json:"-"`
-	// Renewed says that Manager.Grant has renewed it.
+	// Renewed and HasFile say that Manager.Grant has renewed it, and has written a kubeconfig.
 	Renewed bool `json:"-"`
+	HasFile bool `json:"-"`
+	// Added is the role that Manager.Grant has added to an existing grant, or zero.
+	Added Role `json:"-"`
 
 	uid string
 }
@@ -39,7 +42,8 @@ type Role struct {
 	Namespace string `json:"namespace,omitempty"`
 }
 
-func (r Role) text() string {
+// String is for a person.
+func (r Role) String() string {
 	if r.Namespace == "" {
 		return r.Name + " in all namespaces"
 	}
@@ -50,7 +54,7 @@ func (r Role) text() string {
 func (g *Grant) RoleText() string {
 	var texts []string
 	for _, r := range g.Roles {
-		texts = append(texts, r.text())
+		texts = append(texts, r.String())
 	}
 	if len(texts) == 0 {
 		return "<none>"

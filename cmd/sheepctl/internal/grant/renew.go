@@ -17,26 +17,9 @@ import (
 
 // renew lets a grant last for the request's lifetime from now. Its bindings stay, so its earlier kubeconfigs work until
 // their own expiry, and one revocation ends them all. undo restores the former lifetime.
-func (m *Manager) renew(ctx context.Context, r Request, role rbacv1.RoleRef, old *rbacv1.ClusterRoleBinding) (
-	renewed *rbacv1.ClusterRoleBinding, undo func(context.Context) error, err error,
+func (m *Manager) renew(ctx context.Context, r Request, old *rbacv1.ClusterRoleBinding, now time.Time) (
+	renewed *rbacv1.ClusterRoleBinding, undo undo, err error,
 ) {
-	same, err := m.hasRole(ctx, old, r.Namespace, role)
-	if err != nil {
-		return nil, nil, err
-	}
-	until, unreadable := access.Expiry(old)
-	if !same || unreadable != nil || old.DeletionTimestamp != nil {
-		return nil, nil, fmt.Errorf("%s has access already: to renew it, give the role and the namespace that `sheepctl access list` shows; "+
-			"to change them, first run `sheepctl access revoke %[1]s`", r.Name)
-	}
-	now, err := m.clusterTime(ctx, old)
-	if err != nil {
-		return nil, nil, err
-	}
-	if now.Add(r.Lifetime).Before(until) {
-		return nil, nil, fmt.Errorf("%s has access already until %s, and a renewal cannot shorten that: give a longer --expires, "+
-			"or first run `sheepctl access revoke %[1]s`", r.Name, until.UTC().Format(time.RFC3339))
-	}
 	renewed, err = m.annotate(ctx, old, map[string]any{
 		access.AnnotationLifetime: r.Lifetime.String(), access.AnnotationRenewed: now.UTC().Format(time.RFC3339),
 	})
@@ -51,18 +34,6 @@ func (m *Manager) renew(ctx context.Context, r Request, role rbacv1.RoleRef, old
 		return nil
 	}
 	return renewed, undo, err
-}
-
-// hasRole reports whether a grant was made for a role and a namespace.
-func (m *Manager) hasRole(ctx context.Context, grant *rbacv1.ClusterRoleBinding, namespace string, role rbacv1.RoleRef) (bool, error) {
-	if namespace == "" {
-		return grant.RoleRef == role, nil
-	}
-	binding, err := m.Client.RbacV1().RoleBindings(namespace).Get(ctx, grant.Name, metav1.GetOptions{})
-	if err != nil {
-		return false, ignoreNotFound(err)
-	}
-	return grant.RoleRef.Name == access.BaseRole && binding.RoleRef == role, nil
 }
 
 // clusterTime returns the date that a new grant would get, because this machine's clock may be wrong.

@@ -26,6 +26,8 @@ type Cluster struct {
 	// FormerVIP and FormerEndpoints are addresses whose entries are removed.
 	FormerVIP       netip.Addr
 	FormerEndpoints []string
+	// ReplacesUser gives the file the credentials of Admin even if it has a person's, which a restored cluster may not know.
+	ReplacesUser bool
 }
 
 // Login is how this computer has reached a server's machine over SSH. User and Port may be empty.
@@ -39,6 +41,9 @@ func Add(path string, c Cluster, say func(string, ...any)) (current, switchTo st
 		return "", "", err
 	}
 	prefix := contextPrefix(c.ID)
+	if own := personalContext(config, c.ID); own != "" && !c.ReplacesUser {
+		return addForPerson(path, config, c, own, say)
+	}
 	merge(config, c.Admin, prefix)
 	for name, login := range c.Logins {
 		if entry := config.Clusters[prefix+name]; entry != nil {

@@ -40,7 +40,7 @@ func SaveKubeconfig(ctx context.Context, r *session.Connection, path string, for
 	}
 	current, switchTo, err := kubeconfig.Add(path, kubeconfig.Cluster{
 		ID: r.First().Joined.ClusterID, Admin: admin, HasVIP: hasVIP, Members: members, Logins: logins,
-		FormerVIP: r.FormerVIP, FormerEndpoints: former,
+		FormerVIP: r.FormerVIP, FormerEndpoints: former, ReplacesUser: r.Restoring,
 	}, r.Say)
 	if switchTo != "" {
 		r.Say("its current context is still %s. To switch: %s", current, remote.Quote("sheepctl", "--kubeconfig", path, "config", "use-context", switchTo))
