@@ -8,9 +8,13 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
+	authenticationv1 "k8s.io/api/authentication/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
+	authenticationclient "k8s.io/client-go/kubernetes/typed/authentication/v1"
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
@@ -29,8 +33,29 @@ func overSSHToKnown(c *apiclient.Client, cmd *cobra.Command, streams genericioop
 			return err
 		}
 		o.Ask = func(ctx context.Context) (session.Known, error) { return findKnown(ctx, c) }
+		o.User = func(ctx context.Context) string { return ownName(ctx, c) }
 		return run(ctx, o)
 	})
+}
+
+// ownName returns the user of a grant or of single sign-on, or "" if no server says who that is.
+func ownName(ctx context.Context, c *apiclient.Client) string {
+	const timeout = 2 * time.Second
+	config, err := c.Flags.ToRESTConfig()
+	if err != nil || c.Absent != nil || (config.BearerToken == "" && config.ExecProvider == nil) {
+		return ""
+	}
+	client, err := authenticationclient.NewForConfig(config)
+	if err != nil {
+		return ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	review, err := client.SelfSubjectReviews().Create(ctx, &authenticationv1.SelfSubjectReview{}, metav1.CreateOptions{})
+	if err != nil {
+		return ""
+	}
+	return review.Status.UserInfo.Username
 }
 
 // findKnown finds the servers of the kubeconfig's cluster, even if its API is down or only SSH is reachable.

@@ -4,7 +4,7 @@ package notification
 
 import "time"
 
-// All routes need an administrator certificate, and respond with a Status.
+// All routes need an administrator, and respond with a Status.
 const (
 	// Path takes a GET.
 	Path = "/shepherd/v1/notifications"

@@ -17,7 +17,8 @@ func TestTeamAndPatroni(t *testing.T) {
 
 func (s *site) workAsSecondAdministrator() {
 	laptop := s.laptop
-	laptop.ok("sheepctl --kubeconfig operator.kubeconfig cluster up a,b,c", "with its own user operator@")
+	laptop.ok("sheepctl --kubeconfig operator.kubeconfig cluster up a,b,c --vip "+clusterVIP, "with its own user operator@")
+	laptop.ok("sheepctl history 'cluster up by operator'", "--vip")
 	laptop.fails("grep client-key operator.kubeconfig")
 	laptop.ok("sheepctl --kubeconfig operator.kubeconfig auth whoami", "shepherd:user:operator")
 	laptop.ok("sheepctl --kubeconfig operator.kubeconfig cluster transfer b; sheepctl history command", "cluster transfer b", "by operator")

@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/shepherd-project/shepherd/cluster/health/history"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/machine"
 )
 
 // addToHistory tells the cluster that the command has changed, which need not be the kubeconfig's.
@@ -12,7 +13,11 @@ func (r *Session) addToHistory(ctx context.Context, result error) {
 	if r.Note == nil || errors.As(result, &untouched{}) {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaseRenewal)
+	ctx = context.WithoutCancel(ctx)
+	if r.User != nil {
+		ctx = machine.OnBehalfOf(ctx, r.User(ctx))
+	}
+	ctx, cancel := context.WithTimeout(ctx, leaseRenewal)
 	defer cancel()
 	note := r.Note(result)
 	var err error

@@ -21,6 +21,8 @@ type Options struct {
 	clusterfile.Spec
 	// Note describes the command for the history, given its result. It may be nil.
 	Note func(error) history.Note
+	// User returns the name for that note, or "" for the shared administrator's. It may be nil.
+	User func(context.Context) string
 
 	Operation         string // the name of the subcommand
 	DryRun            bool

@@ -116,11 +116,21 @@ func send(ctx context.Context, method string, req *rest.Request) ([]byte, error)
 	return body, err
 }
 
+type userKey struct{}
+
+// OnBehalfOf gives the requests of a context a user's name, unless that is "". They keep an administrator's permissions.
+func OnBehalfOf(ctx context.Context, user string) context.Context {
+	return context.WithValue(ctx, userKey{}, user)
+}
+
 // Request waits as long as the server works on it. in and out may be nil.
 func (s *Service) Request(ctx context.Context, method, path string, in, out any) error {
 	req, err := s.Host.newRequest(method, path, in)
 	if err != nil {
 		return dialogue.Permanent(err)
+	}
+	if user, _ := ctx.Value(userKey{}).(string); user != "" {
+		req.SetHeader("Impersonate-User", user).SetHeader("Impersonate-Group", "system:masters")
 	}
 	var body []byte
 	attempts := 0
