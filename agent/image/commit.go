@@ -77,6 +77,11 @@ func (s *Store) commit(ctx context.Context, st *staging, sources []source) error
 	// Under the table's lock, so that Prune cannot remove a layer between its
 	// arrival and its name.
 	return s.refs.update(func(t *table) error {
+		for ref := range records {
+			if _, isTaken := t.Refs[ref]; isTaken && isUnasked(ctx) {
+				return fmt.Errorf("the node has got an image with the name %s meanwhile", ref)
+			}
+		}
 		for _, src := range sources {
 			if src.quota == nil {
 				continue

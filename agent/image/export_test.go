@@ -12,6 +12,19 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire/imported"
 )
 
+func TestUnaskedImportMovesNoTag(t *testing.T) {
+	requireRoot(t)
+	s := newStore(t)
+	fixed := mustImport(t, s, dockerTar(t, "web:1", imageOf(t, tarOf(t, file("version", "fixed")))))
+	old := dockerTar(t, "web:1", imageOf(t, tarOf(t, file("version", "old"))))
+	if _, err := s.Import(Unasked(t.Context()), bytes.NewReader(old)); err == nil {
+		t.Error("the copy has succeeded")
+	}
+	if img, err := s.Lookup("web:1"); err != nil || img.Digest != fixed.Digest {
+		t.Errorf("the tag has %+v, %v", img, err)
+	}
+}
+
 func TestExportKeepsTheDigest(t *testing.T) {
 	requireRoot(t)
 	twice := tarOf(t, file("a", "same"))

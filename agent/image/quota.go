@@ -50,7 +50,7 @@ func (s *Store) newQuota(ctx context.Context, namespace string) (*quota, error) 
 		return nil, err
 	}
 	q := &quota{namespace: namespace}
-	if q.used, err = s.usageOf(ctx, t.buildsOf(namespace, s.unusedBuilds(t, namespace))); err != nil {
+	if q.used, err = s.usageOf(ctx, t.buildsOf(namespace, s.unusedBuilds(ctx, t, namespace))); err != nil {
 		return nil, err
 	}
 	all, err := s.usageOf(ctx, t.buildsOf(namespace, nil))
@@ -109,7 +109,7 @@ func (s *Store) checkQuota(ctx context.Context, t *table, src *source, rec recor
 		}
 		return src.quota.check(total.Add(src.quota.taken).Add(tree.Usage{Bytes: int64(metadata)}))
 	}
-	unused := s.unusedBuilds(t, src.namespace)
+	unused := s.unusedBuilds(ctx, t, src.namespace)
 	if err := checkWithout(unused); err != nil {
 		return err
 	}
@@ -126,8 +126,11 @@ func (s *Store) checkQuota(ctx context.Context, t *table, src *source, rec recor
 	return nil
 }
 
-// unusedBuilds returns those of a namespace that nothing names. The one that ran longest ago is first.
-func (s *Store) unusedBuilds(t *table, namespace string) []string {
+// unusedBuilds returns those of a namespace that may give way. The one that ran longest ago is first.
+func (s *Store) unusedBuilds(ctx context.Context, t *table, namespace string) []string {
+	if isUnasked(ctx) {
+		return nil
+	}
 	now := time.Now()
 	idle := map[string]time.Duration{}
 	for ref, rec := range t.Refs {

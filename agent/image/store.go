@@ -82,7 +82,7 @@ func New(cfg Config) (*Store, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = hclog.NewNullLogger()
 	}
-	cfg.Disks = disks.OrUnowned(cfg.Disks)
+	cfg.Disks = sparingOwner{disks.OrUnowned(cfg.Disks)}
 	s := &Store{cfg: cfg, logger: cfg.Logger, registries: distribution.NewState(), extraLayers: make(chan struct{}, maxExtraLayers)}
 	s.refs.path = filepath.Join(cfg.Dir, "refs.json")
 	s.refs.lockPath = filepath.Join(cfg.Dir, ".lock")

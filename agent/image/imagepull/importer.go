@@ -13,6 +13,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/image"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/api/wire/imported"
+	"github.com/shepherd-project/shepherd/api/wire/imported/secondcopy"
 )
 
 // maxImports is how many archives a node receives at once.
@@ -42,7 +43,13 @@ func (i *Importer) Register(mux *http.ServeMux) {
 	mux.HandleFunc("POST "+imported.PathLayers, i.serveLayers)
 	mux.HandleFunc("POST "+imported.PathReceive, i.serveBuild)
 	mux.HandleFunc("POST "+imported.PathUses, i.serveUses)
+	mux.HandleFunc("POST "+secondcopy.PathArchive, unasked(i.serveArchive))
+	mux.HandleFunc("POST "+secondcopy.PathBuild, unasked(i.serveBuild))
 	mux.HandleFunc("DELETE "+imported.PathRemove, i.serveRemove)
+}
+
+func unasked(serve http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) { serve(w, r.WithContext(image.Unasked(r.Context()))) }
 }
 
 // sizedBody tells the store how much room an archive needs.

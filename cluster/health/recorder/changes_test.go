@@ -207,6 +207,7 @@ func TestEditsHaveTheirUsersAndNoValues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMember(t, newServer(), "a")
 		secret := &corev1.Secret{ObjectMeta: metaOf("shop", "login"), Data: map[string][]byte{"user": []byte("web"), "password": nil}}
+		secret.OwnerReferences = []metav1.OwnerReference{{UID: "operator", Controller: new(true)}}
 		m.send(t, "ann", http.MethodPost, secret)
 		secret.Data["password"] = []byte("hunter")
 		m.send(t, "bob", http.MethodPut, secret)

@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/cluster/health/history"
@@ -33,10 +34,19 @@ func (c change) editNote() (*history.Event, error) {
 	if c.deletes || c.op.Verb == fsm.Delete {
 		return c.deletionNote()
 	}
-	isRoutine := strings.HasPrefix(key.Name, "sh.helm.release.") || strings.HasPrefix(c.user, "system:serviceaccount:")
 	isBinding := key.Resource == bindingResource || key.Resource == grantResource
-	if (key.Resource == "secrets" && isRoutine) || (stored == nil && !isBinding) { // a new Secret or role has no effect yet
+	if stored == nil && !isBinding { // each installation creates Secrets and roles
 		return nil, nil
+	}
+	if key.Resource == "secrets" {
+		secret, err := decodeAs[metav1.Object](stored)
+		if err != nil {
+			return nil, err
+		}
+		isOperator := strings.HasPrefix(c.user, "system:serviceaccount:") && metav1.GetControllerOfNoCopy(secret) != nil
+		if isOperator || strings.HasPrefix(key.Name, "sh.helm.release.") {
+			return nil, nil
+		}
 	}
 	id := fmt.Sprint(key.Namespace, ".", c.op.UID, ".", c.view.Revision())
 	e := c.blankNote(history.Edit, id, path.Join(editedKinds[key.Resource], key.Namespace, key.Name))

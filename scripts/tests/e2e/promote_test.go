@@ -60,11 +60,16 @@ func TestPromoteExportAndCopyImports(t *testing.T) {
 	ci.exits(0, "image import --nodes w2 -n tested "+dir+"/job.tar")
 	ci.exits(0, "image list -n tested -o wide", digest)
 
-	// Only a ConfigMap names these two, and each is on one node.
+	// Only a ConfigMap and a custom object name these two, and each is on one node.
 	admin.exits(0, "image import --nodes w1 "+r.archive("weekly:1", "weekly"))
 	p.afterwards(t, "image", "rm", "--all-nodes", "weekly:1")
-	ci.exits(0, "create configmap jobs -n tested --from-literal a=weekly:1 --from-literal b=cluster.local/tested/job:1")
-	ci.exits(1, "image rm -n tested job:1", "in use by configmap/jobs")
+	ci.exits(0, "create configmap jobs -n tested --from-literal image=weekly:1")
+	p.apply(t, reportDefinition)
+	p.afterwards(t, "delete", "crd", "reports.promote.test")
+	admin.exits(0, "wait crd/reports.promote.test --for=condition=Established --timeout=300s")
+	p.apply(t, `{apiVersion: promote.test/v1, kind: Report, metadata: {name: weekly, namespace: tested},
+ spec: {repository: cluster.local/tested/job, tag: 1}}`)
+	ci.exits(1, "image rm -n tested job:1", "in use by reports.promote.test/weekly")
 	for _, name := range []string{"w1: cluster.local/tested/job@", "w2: docker.io/library/weekly:1"} {
 		node, image, _ := strings.Cut(name, ": ")
 		c.awaitOutput(t, p, "image list --nodes "+node, image)
@@ -130,3 +135,13 @@ func forOtherCPU(t *testing.T, archive string) string {
 	}
 	return path
 }
+
+const reportDefinition = `apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: reports.promote.test}
+spec:
+  group: promote.test
+  scope: Namespaced
+  names: {plural: reports, kind: Report}
+  versions:
+  - {name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}`

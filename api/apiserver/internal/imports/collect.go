@@ -42,6 +42,7 @@ type collector struct {
 	since, seen map[string]time.Time // what was surplus in the last pass, and is in this one
 	searches    map[string]*search   // by namespace, and "" for an administrator's imports
 	failures    map[string]failure   // of second copies, by the name on the nodes
+	copying     chan copyResult      // nil unless a copy is in flight
 }
 
 // pass is what makes the next pass due when it changes.
@@ -68,6 +69,7 @@ func (c *collector) overdue(key string, limit time.Duration) bool {
 }
 
 func (c *collector) reconcile(ctx context.Context) (result loop.Result, errs error) {
+	c.finishCopy()
 	view := c.Store.View()
 	now := pass{imports: importlist.VersionOf(view), nodes: view.Count("nodes", ""), began: c.last.began}
 	isDue := now != c.last || time.Since(c.last.began) >= collectPeriod

@@ -20,8 +20,10 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/base/backoff"
 	"github.com/shepherd-project/shepherd/api/base/loop"
+	"github.com/shepherd-project/shepherd/api/resource/importlist"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/api/wire/imported"
+	"github.com/shepherd-project/shepherd/api/wire/imported/secondcopy"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -30,8 +32,10 @@ const (
 	keptCopies = 2
 	// copyDelay lets a pod that has just named the image get it first.
 	copyDelay = 15 * time.Second
-	// copyTimeout ends a copy that hangs. It is enough for 2 GB at 10 Mbit/s.
-	copyTimeout = 30 * time.Minute
+	// absentDelay is copyDelay if a node that is away has the image too. It may only reboot.
+	absentDelay = 15 * time.Minute
+	// stallTimeout ends a copy that stands still. A node reads a layer once before it sends it, and unpacks at the end.
+	stallTimeout = 5 * time.Minute
 )
 
 // copyBackoff spaces the attempts for one image, each of which may send all of it.
@@ -62,7 +66,6 @@ func (c *collector) keepCopies(ctx context.Context, view *fsm.View, all []import
 		return nil
 	})
 	failures := map[string]failure{}
-	began := time.Now()
 	for _, name := range slices.Sorted(maps.Keys(demands)) {
 		f := c.failures[name]
 		from, to := planCopy(demands[name], st, f.attempts)
@@ -70,24 +73,50 @@ func (c *collector) keepCopies(ctx context.Context, view *fsm.View, all []import
 			continue
 		}
 		failures[name] = f
-		if !c.overdue(fmt.Sprintln("only copy", name), copyDelay) || time.Since(began) >= collectPeriod { // then the uses are due again
+		delay := copyDelay
+		if slices.ContainsFunc(st.absent, func(n *corev1.Node) bool { return listsImage(n, name) }) {
+			delay = absentDelay
+		}
+		switch isDue := c.overdue(fmt.Sprintln("only copy", name), delay); {
+		case !isDue && delay == copyDelay:
 			c.last = pass{} // the next tick goes on
-			continue
+		case isDue && c.copying == nil && !time.Now().Before(f.retry):
+			c.startCopy(ctx, demands[name].Import, from, to.Name)
 		}
-		if time.Now().Before(f.retry) {
-			continue
-		}
-		if err := c.copy(ctx, demands[name].Import, from, to.Name); err != nil {
-			c.Logger.Warn("an imported image in use has got no second copy", "image", name, "from", from.node.Name, "to", to.Name, "error", err)
-			failures[name] = failure{attempts: f.attempts + 1, retry: time.Now().Add(copyBackoff.Delay(f.attempts))}
-			continue
-		}
-		delete(failures, name)
-		c.Logger.Info("an imported image in use has got a second copy", "image", name, "from", from.node.Name, "to", to.Name)
-		c.tellUses(ctx, to.Name, map[string]imported.Use{name: imported.Kept})
 	}
 	c.failures = failures
 	return err
+}
+
+type copyResult struct {
+	name, from, to string
+	err            error
+}
+
+// startCopy works beside the loop, so that a slow copy delays no news of a use.
+func (c *collector) startCopy(ctx context.Context, i imported.Import, from holding, to string) {
+	done := make(chan copyResult, 1)
+	c.copying = done
+	loop.Go(ctx, func() {
+		err := loop.Recover(ctx, func() error { return c.copy(ctx, i, from, to) })
+		done <- copyResult{name: i.Stored(), from: from.node.Name, to: to, err: err}
+	})
+}
+
+// finishCopy makes a pass due if the copy in flight has ended.
+func (c *collector) finishCopy() {
+	select {
+	case r := <-c.copying:
+		c.copying, c.last = nil, pass{}
+		if r.err == nil {
+			c.Logger.Info("an imported image in use has got a second copy", "image", r.name, "from", r.from, "to", r.to)
+			return
+		}
+		c.Logger.Warn("an imported image in use has got no second copy", "image", r.name, "from", r.from, "to", r.to, "error", r.err)
+		attempts := c.failures[r.name].attempts
+		c.failures[r.name] = failure{attempts: attempts + 1, retry: time.Now().Add(copyBackoff.Delay(attempts))}
+	default:
+	}
 }
 
 // demandsOf is by the name on the nodes.
@@ -157,7 +186,11 @@ func planCopy(d demand, st stock, attempts int) (from holding, to *corev1.Node) 
 	copies := st.copies[d.Stored()]
 	for _, from := range copies {
 		hasTwin := slices.ContainsFunc(copies, func(h holding) bool { return h.node != from.node && h.ID == from.ID })
-		if hasTwin || from.Unsendable || !d.Is(from.ID) {
+		// An administrator's record has the manifest of one architecture. Those of the others share its index.
+		isRecorded := slices.ContainsFunc(copies, func(h holding) bool {
+			return d.Is(h.ID) && (h.node == from.node || (h.Index != "" && h.Index == from.Index))
+		})
+		if hasTwin || from.Unsendable || !isRecorded {
 			continue
 		}
 		targets := slices.DeleteFunc(slices.Clone(st.nodes), func(n *corev1.Node) bool {
@@ -184,19 +217,25 @@ func lacksSpace(node *corev1.Node) bool {
 }
 
 func (s *Service) copy(ctx context.Context, i imported.Import, from holding, to string) error {
-	ctx, cancel := context.WithTimeout(ctx, copyTimeout)
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	stall := time.AfterFunc(stallTimeout, cancel)
+	defer stall.Stop()
 	body, err := s.openBlobs(ctx, from.node.Name, from.ID)
 	if err != nil {
 		return err
 	}
 	defer body.Close()
-	blobs := &paced{Reader: body, wait: func() error { return s.Consensus.ReadIndex(ctx) }}
+	blobs := &paced{Reader: body, wait: func() error {
+		stall.Reset(stallTimeout)
+		return s.Consensus.ReadIndex(ctx)
+	}}
 	if i.Namespace == "" {
 		return s.importOn(ctx, to, blobs, from.ID)
 	}
 	// As a delivery, it counts for the namespace's quota. The node verifies it against the digest in its name.
-	_, err = s.deliver(ctx, to, imported.Delivery{Build: i.Stored()}, func(out *multipart.Writer) error {
+	target := url.URL{Host: to, Path: secondcopy.PathBuild}
+	_, err = s.deliver(ctx, target, imported.Delivery{Build: i.Stored()}, func(out *multipart.Writer) error {
 		return writeParts(out, tar.NewReader(blobs), from.ID)
 	})
 	return err
@@ -228,12 +267,19 @@ func (s *Service) importOn(ctx context.Context, node string, blobs io.Reader, id
 	archive, sink := io.Pipe()
 	defer archive.Close()
 	go func() { sink.CloseWithError(loop.Recover(ctx, func() error { return imported.Pack(sink, blobs, id) })) }()
-	target := url.URL{Scheme: "http", Host: node, Path: wire.PathImages}
+	target := url.URL{Scheme: "http", Host: node, Path: secondcopy.PathArchive}
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, target.String(), archive)
 	if err != nil {
 		return err
 	}
-	return s.exchange(req, new(wire.ImageImport))
+	if err := s.exchange(req, new(wire.ImageImport)); err != nil {
+		return err
+	}
+	all, err := importlist.OfAdministrators(s.Store.View())
+	if err == nil && !slices.ContainsFunc(all, func(i imported.Import) bool { return i.Stored() == id.Name }) { // it was removed meanwhile
+		_, err = s.RemoveFrom(ctx, node, []string{id.Name})
+	}
+	return err
 }
 
 // writeParts turns the input of imported.Pack into the parts of a delivery.

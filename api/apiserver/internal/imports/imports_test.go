@@ -24,7 +24,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
 
@@ -264,14 +263,14 @@ func withContainer(c corev1.Container) *appsv1.Deployment {
 
 func TestCustomObjectNamesAnImageInSeveralFields(t *testing.T) {
 	for spec, want := range map[string]string{
-		`{"image":"cluster.local/shop/web:v1"}`:                           "v1",
-		`{"image":{"repository":"cluster.local/shop/web","tag":"v1"}}`:    "v1 latest",
-		`{"registry":"cluster.local","repository":"shop/web","tag":42}`:   "42 latest",
-		`{"hub":"cluster.local/shop/","jobs":[{"image":"web:v10"}]}`:      "v10",
-		`{"repository":"cluster.local/shop/webapp","tag":"v1","a":"web"}`: "",
+		`{"image":"cluster.local/shop/web:v1"}`:                                      "v1",
+		`{"image":{"repository":"cluster.local/shop/web","tag":"v1"}}`:               "v1 latest",
+		`{"registry":"cluster.local","repository":"shop/web","tag":42,"replicas":1}`: "42 latest",
+		`{"hub":"cluster.local/shop/","jobs":[{"image":"web:v10"}]}`:                 "v10",
+		`{"repository":"cluster.local/shop/webapp","tag":"v1","a":"web"}`:            "",
 	} {
-		obj := &unstructured.Unstructured{}
-		if err := obj.UnmarshalJSON([]byte(`{"kind":"Report","metadata":{"generation":1},"spec":` + spec + `}`)); err != nil {
+		obj := &resource.Custom{ObjectMeta: metav1.ObjectMeta{Generation: 1}}
+		if err := json.Unmarshal([]byte(`{"spec":`+spec+`}`), &obj.Content); err != nil {
 			t.Fatal(err)
 		}
 		tags := slices.DeleteFunc([]string{"v1", "v10", "1", "42", "latest"}, func(tag string) bool {

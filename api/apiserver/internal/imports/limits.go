@@ -21,7 +21,9 @@ func awaitsTag(item imported.Item, items []imported.Item, now time.Time) bool {
 	if item.Tag != "" || now.Sub(item.Imported) >= uploadTime {
 		return false
 	}
-	return !slices.ContainsFunc(items, func(other imported.Item) bool { return other.Tag != "" && !other.Imported.Before(item.Imported) })
+	return !slices.ContainsFunc(items, func(other imported.Item) bool {
+		return other.Repository == item.Repository && other.Tag != "" && !other.Imported.Before(item.Imported)
+	})
 }
 
 // neededBuilds returns the builds of a catalog that must not give way.

@@ -9,8 +9,8 @@ import (
 	"fmt"
 	"io"
 	"iter"
-	"maps"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"unicode"
@@ -18,9 +18,9 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/api/wire/imported"
 )
@@ -31,8 +31,8 @@ const (
 	maxHelmExpansion = 32
 )
 
-// mentions is the words of one object that may be the name of an image, or a part of one. A word too many only keeps
-// an image. A missing one may cost the image's only copy.
+// mentions is the words of one object that may be the name of an image, or a part of one. A word too many keeps
+// an image from its removal. A missing one may cost the image's only copy at a limit.
 type mentions map[string]bool
 
 // mentionsOf leaves out pods and Jobs that have ended. A pod also names the builds that it runs, whose tags may have moved.
@@ -45,18 +45,16 @@ func mentionsOf(obj runtime.Object) mentions {
 			m.addImages(slices.Values(runningBuilds(&obj.Status)))
 		}
 	case *corev1.ConfigMap:
-		for _, text := range obj.Data {
-			m.addText(text)
+		for key, text := range obj.Data {
+			m.addText(key, text)
 		}
 	case *corev1.Secret:
 		m.addSecret(obj)
 	case *appsv1.ControllerRevision:
 		m.addJSON(obj.Data.Raw)
-	case *unstructured.Unstructured:
-		content := maps.Clone(obj.Object)
-		delete(content, "metadata") // its generation would pass for a tag
-		m.addValue(content)
-		m.addAnnotations(obj.GetAnnotations())
+	case *resource.Custom:
+		m.addValue("", obj.Content)
+		m.addAnnotations(obj.Annotations)
 	default:
 		m.addTemplate(templateOf(obj))
 	}
@@ -112,11 +110,9 @@ func (m mentions) addTemplate(template *corev1.PodTemplateSpec) {
 	m.addImages(wire.ImagesOf(&template.Spec))
 	m.addAnnotations(template.Annotations)
 	for _, c := range slices.Concat(template.Spec.InitContainers, template.Spec.Containers) {
-		for _, argument := range slices.Concat(c.Command, c.Args) {
-			m.addText(argument)
-		}
+		m.addText("", strings.Join(slices.Concat(c.Command, c.Args), " "))
 		for _, variable := range c.Env {
-			m.addText(variable.Value)
+			m.addText(variable.Name, variable.Value)
 		}
 	}
 }
@@ -125,15 +121,22 @@ func (m mentions) addTemplate(template *corev1.PodTemplateSpec) {
 func (m mentions) addAnnotations(annotations map[string]string) {
 	for key, text := range annotations {
 		if key != corev1.LastAppliedConfigAnnotation {
-			m.addText(text)
+			m.addText(key, text)
 		}
 	}
 }
 
+// addSecret takes only whole names from a Secret other than Helm's. Otherwise each tag would be a guess at its values.
 func (m mentions) addSecret(secret *corev1.Secret) {
 	if !strings.HasPrefix(secret.Name, helmSecretPrefix) {
+		words := mentions{}
 		for _, text := range secret.Data {
-			m.addText(string(text))
+			words.addText("", string(text))
+		}
+		for word := range words {
+			if strings.Contains(word, "/") {
+				m.addImages(slices.Values([]string{word}))
+			}
 		}
 		return
 	}
@@ -145,9 +148,9 @@ func (m mentions) addSecret(secret *corev1.Secret) {
 	if json.Unmarshal(text, &release) != nil {
 		release.Manifest = string(text)
 	}
-	m.addText(release.Manifest)
+	m.addText("", release.Manifest)
 	for _, hook := range release.Hooks {
-		m.addText(hook.Manifest)
+		m.addText("", hook.Manifest)
 	}
 }
 
@@ -168,24 +171,27 @@ func (m mentions) addJSON(text []byte) {
 	if json.Unmarshal(text, &value) != nil {
 		value = string(text)
 	}
-	m.addValue(value)
+	m.addValue("", value)
 }
 
 // addValue takes decoded JSON. A tag such as 42 or 1.5 may be a number there.
-func (m mentions) addValue(value any) {
+func (m mentions) addValue(key string, value any) {
 	switch value := value.(type) {
 	case map[string]any:
-		for _, field := range value {
-			m.addValue(field)
+		for key, field := range value {
+			if name, isPair := value["name"].(string); isPair && key == "value" { // a variable or a parameter
+				key = name
+			}
+			m.addValue(key, field)
 		}
 	case []any:
 		for _, element := range value {
-			m.addValue(element)
+			m.addValue(key, element)
 		}
 	case string:
-		m.addText(value)
+		m.addText(key, value)
 	case int64, float64:
-		m[fmt.Sprint(value)] = true
+		m.addText(key, fmt.Sprint(value))
 	}
 }
 
@@ -199,17 +205,36 @@ func (m mentions) addImages(images iter.Seq[string]) {
 // escapes are those of JSON in a text, whose letters would join the next word.
 var escapes = strings.NewReplacer(`\n`, " ", `\t`, " ", `\/`, "/")
 
-func (m mentions) addText(text string) {
+// versionKey matches what stands before a tag. Without it, each port and each count would pass for the tag of a build.
+var versionKey = regexp.MustCompile(`(?i)tag|version|build|release|rev|image`)
+
+// addText takes the value of a key, which may be "".
+func (m mentions) addText(key, text string) {
 	for word := range strings.FieldsFuncSeq(escapes.Replace(text), endsWord) {
 		word = strings.Trim(word, ".:/@")
-		if at := strings.Index(word, wire.LocalRegistry+"/"); at > 0 { // as after docker://
-			word = word[at:]
+		switch isNumber := strings.Trim(word, "0123456789") == ""; {
+		case word == "":
+		case isNumber:
+			if versionKey.MatchString(key) {
+				m[word] = true
+			}
+		case !strings.ContainsAny(word, "/:@"):
+			m[word], key = true, word
+		default:
+			m.addPath(word)
+			key = "image" // a tag may follow its repository
 		}
-		if hasVersion := strings.ContainsAny(path.Base(word), ":@"); hasVersion {
-			m.addImages(slices.Values([]string{word}))
-		}
-		m[shortRepository(word)] = true
 	}
+}
+
+func (m mentions) addPath(word string) {
+	if at := strings.Index(word, wire.LocalRegistry+"/"); at > 0 { // as after docker://
+		word = word[at:]
+	}
+	if hasVersion := strings.ContainsAny(path.Base(word), ":@"); hasVersion {
+		m.addImages(slices.Values([]string{word}))
+	}
+	m[shortRepository(word)] = true
 }
 
 func endsWord(r rune) bool {

@@ -163,7 +163,8 @@ func (s *Service) Send(ctx context.Context, view *fsm.View, caller Caller, body 
 	if err := t.prepare(ctx, caller, catalog); err != nil {
 		return result, err
 	}
-	received, err := s.deliver(ctx, t.Node, imported.Delivery{Access: t.access, Build: t.Build}, func(out *multipart.Writer) error {
+	target := url.URL{Host: t.Node, Path: imported.PathReceive}
+	received, err := s.deliver(ctx, target, imported.Delivery{Access: t.access, Build: t.Build}, func(out *multipart.Writer) error {
 		return t.write(ctx, out, parts)
 	})
 	if err != nil {
@@ -227,12 +228,12 @@ func (t *transfer) prepare(ctx context.Context, caller Caller, catalog imported.
 }
 
 // deliver puts a build on a node. It calls write in the caller's goroutine, so that no read of an upload outlives its request.
-func (s *Service) deliver(ctx context.Context, node string, delivery imported.Delivery, write func(*multipart.Writer) error) (
+func (s *Service) deliver(ctx context.Context, target url.URL, delivery imported.Delivery, write func(*multipart.Writer) error) (
 	received imported.Received, err error,
 ) {
 	body, sink := io.Pipe()
 	out := multipart.NewWriter(sink)
-	target := url.URL{Scheme: "http", Host: node, Path: imported.PathReceive}
+	target.Scheme = "http"
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, target.String(), io.NopCloser(body))
 	if err != nil {
 		return received, err

@@ -27,8 +27,8 @@ type stock struct {
 	nodes []*corev1.Node
 	// copies is by the name on the nodes, and in the order of nodes.
 	copies map[string][]holding
-	// isComplete says that all nodes of the cluster have responded.
-	isComplete bool
+	// absent are the other nodes of the cluster.
+	absent []*corev1.Node
 }
 
 // takeStock asks all nodes that can take images. Findings name a node that does not respond.
@@ -51,11 +51,13 @@ func (s *Service) takeStock(ctx context.Context, view *fsm.View) (stock, error) 
 	if err != nil {
 		s.Logger.Debug("some nodes have not listed their imports", "error", err)
 	}
-	st := stock{copies: map[string][]holding{}, isComplete: len(lists) == len(nodes)}
+	st := stock{copies: map[string][]holding{}}
 	for _, node := range nodes {
 		list, responded := lists[node.Name]
 		if responded {
 			st.nodes = append(st.nodes, node)
+		} else {
+			st.absent = append(st.absent, node)
 		}
 		for _, held := range list {
 			st.copies[held.Name] = append(st.copies[held.Name], holding{held, node})
@@ -65,7 +67,7 @@ func (s *Service) takeStock(ctx context.Context, view *fsm.View) (stock, error) 
 }
 
 // lacks reports whether a build is known to be on no node.
-func (st stock) lacks(build string) bool { return st.isComplete && len(st.copies[build]) == 0 }
+func (st stock) lacks(build string) bool { return len(st.absent) == 0 && len(st.copies[build]) == 0 }
 
 // idle returns the time since an item last ran on any node, or since its import if that was later.
 func (st stock) idle(item imported.Item, now time.Time) time.Duration {

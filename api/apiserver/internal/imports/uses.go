@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/resource/importlist"
 	"github.com/shepherd-project/shepherd/api/wire/imported"
@@ -75,8 +77,12 @@ func (s *search) run(d *resource.Decoder, view *fsm.View, namespace string, item
 				found = namesInObject{o.Modified, names}
 			}
 			s.found[o.Key] = found
+			user := kind + "/" + o.Key.Name
+			if name == "secrets" && !isHelmRelease(o.Key) { // whoever lists the images may not list the Secrets
+				user = "a secret"
+			}
 			for _, image := range found.names {
-				u[image] = append(u[image], kind+"/"+o.Key.Name)
+				u[image] = append(u[image], user)
 			}
 		}
 	}
@@ -84,9 +90,16 @@ func (s *search) run(d *resource.Decoder, view *fsm.View, namespace string, item
 }
 
 func (s *search) namesIn(d *resource.Decoder, o *fsm.Object) (names []imported.Name, err error) {
-	isCompressed := o.Key.Resource == "secrets" && strings.HasPrefix(o.Key.Name, helmSecretPrefix)
+	text := o.Data
+	if isHelmRelease(o.Key) {
+		obj, err := d.Decode(o)
+		if err != nil {
+			return nil, err
+		}
+		text = helmRelease(obj.(*corev1.Secret))
+	}
 	for base, candidates := range s.wanted {
-		if isCompressed || bytes.Contains(o.Data, []byte(base)) {
+		if bytes.Contains(text, []byte(base)) {
 			names = append(names, candidates...)
 		}
 	}
@@ -99,6 +112,10 @@ func (s *search) namesIn(d *resource.Decoder, o *fsm.Object) (names []imported.N
 	}
 	m := mentionsOf(obj)
 	return slices.Clone(slices.DeleteFunc(names, func(name imported.Name) bool { return !m.has(name) })), nil
+}
+
+func isHelmRelease(key fsm.Key) bool {
+	return key.Resource == "secrets" && strings.HasPrefix(key.Name, helmSecretPrefix)
 }
 
 // namesOf returns all names that give a pod an item's build.
