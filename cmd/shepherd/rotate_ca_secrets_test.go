@@ -101,7 +101,7 @@ func TestRotateCAPausesAServersOwnBackups(t *testing.T) {
 	a.awaitReady()
 	awaitBackupAfter("")
 	ctl, _ := withOwnKubeconfig(t, a)
-	ctl.ok("cluster rotate-ca", "The servers' own backups in "+dir+" pause")
+	ctl.ok("cluster rotate-ca", "The servers' own backups in a:"+dir+" pause")
 
 	refusals := func() int { return strings.Count(a.out.String(), "--backup-passphrase-file is from before") }
 	write("the stolen one")

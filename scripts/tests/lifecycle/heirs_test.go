@@ -10,7 +10,7 @@ func TestCutOffCopyWaitsForAnHeirWithItsName(t *testing.T) {
 	s := newSite(t, "a", "b", "x", "store")
 	laptop, a, b, x, bucket := s.laptop, s.hosts["a"], s.hosts["b"], s.hosts["x"], s.withBucket()
 	const (
-		restore = "sheepctl cluster restore before.backup --yes --servers a --workers "
+		restore = "sheepctl cluster restore before.backup --yes "
 		file    = "/var/lib/shepherd/local-volumes/pvc-*/file"
 	)
 	laptop.ok("sheepctl cluster up --servers a --workers b")
@@ -19,20 +19,20 @@ func TestCutOffCopyWaitsForAnHeirWithItsName(t *testing.T) {
 	laptop.ok("sheepctl backup save --no-encryption before.backup")
 
 	must(t, b.Unplug())
-	x.ok("echo b >/proc/sys/kernel/hostname")
-	laptop.ok(restore+"x", "claim default/data is restored on node b")
+	laptop.ok(`printf '%s\n' 'servers: [a]' 'workers: [x]' 'host-settings: {x: {node-name: b}}' >x.yaml`)
+	laptop.ok(restore+"-f x.yaml", "claim default/data is restored on node b")
 	x.ok("echo later >>$(ls " + file + ")")
-	laptop.ok(restore+"x", "the cluster is restored") // the heir itself raises no doubt
+	laptop.ok(restore+"-f x.yaml", "the cluster is restored") // the heir itself raises no doubt
 
 	must(t, x.Unplug())
 	must(t, b.Plug())
 	a.ok("rm /var/lib/shepherd/volume-handovers.json")
-	laptop.fails(restore+"b", "cannot be seen", "volume accept default/data --copy")
+	laptop.fails(restore+"--servers a --workers b", "cannot be seen", "volume accept default/data --copy")
 	b.await("! pgrep -f 'web db$'")
 
 	must(t, b.Unplug())
 	must(t, x.Plug())
-	laptop.ok(restore + "x")
+	laptop.ok(restore + "-f x.yaml")
 	laptop.ok("sheepctl rollout status statefulset/db --timeout=3m")
 	x.ok("cat /proc/$(pgrep -f 'web db$')/root/data/file", "later")
 }
