@@ -100,11 +100,13 @@ interface DescriptionProps {
 }
 
 function Description({ event: e, cause, children }: DescriptionProps) {
+  const isDrill = e.lostSeconds !== undefined;
   const notes = [
-    e.lostSeconds !== undefined && `${e.lostSeconds} s lost`,
+    isDrill && `${e.lostSeconds} s lost`,
+    isDrill && e.detail, // it says who has lost them
     e.repeats && `on and off, ${e.repeats + 1} times`,
     e.user && `by ${e.user.replace(/^shepherd:user:/, "")}`,
-    e.detail,
+    !isDrill && e.detail,
     cause && `caused by ${cause}`,
   ].filter(Boolean);
   const link = findingHref(e);
