@@ -34,7 +34,12 @@ func main() {
 	faultPath := flag.String("fault-path", "/", "the start of the paths that have the fault")
 	delay := flag.Duration("delay", 0, "how long to wait before listening")
 	needs := flag.String("needs", "", "host:port to call for each page, which fails with 500 if that does")
+	migrate := flag.Bool("migrate", false, "only say that a migration has run, and exit")
 	flag.Parse()
+	if *migrate {
+		fmt.Println("migrated")
+		return
+	}
 	if *write != "" {
 		go writeOn(*write)
 	}
