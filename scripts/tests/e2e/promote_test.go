@@ -67,8 +67,11 @@ func TestPromoteExportAndCopyImports(t *testing.T) {
 	p.apply(t, reportDefinition)
 	p.afterwards(t, "delete", "crd", "reports.promote.test")
 	admin.exits(0, "wait crd/reports.promote.test --for=condition=Established --timeout=300s")
-	p.apply(t, `{apiVersion: promote.test/v1, kind: Report, metadata: {name: weekly, namespace: tested},
- spec: {repository: cluster.local/tested/job, tag: 1}}`)
+	const report = `{apiVersion: promote.test/v1, kind: Report, metadata: {name: weekly},
+ spec: {repository: cluster.local/tested/job, tag: 1}}`
+	if out, code := p.try(t, "---\n"+report, "apply", "-n", "tested", "-f", "-"); code != 0 {
+		t.Fatalf("apply: %s", out)
+	}
 	ci.exits(1, "image rm -n tested job:1", "in use by reports.promote.test/weekly")
 	for _, name := range []string{"w1: cluster.local/tested/job@", "w2: docker.io/library/weekly:1"} {
 		node, image, _ := strings.Cut(name, ": ")
