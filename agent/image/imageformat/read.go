@@ -163,6 +163,11 @@ func (r *reader) readLayout(list []byte) (images []Image, _ error) {
 		if ref == "" {
 			continue
 		}
+		// In an OCI layout, one word is a tag, whose repository is not recorded.
+		if desc.Annotations[annotationName] == "" && !strings.ContainsAny(ref, "/:@") {
+			return nil, fmt.Errorf("%w: it has only the tag %q, and no image name; "+
+				"export it with both, as in: skopeo copy SOURCE oci-archive:FILE:NAME:TAG", ErrArchive, ref)
+		}
 		full, err := Normalize(ref)
 		if err != nil {
 			return nil, err
