@@ -144,7 +144,11 @@ func (a *accessEdit) carryBinding(key fsm.Key, saved object) {
 		return
 	}
 	binding := saved.DeepCopyObject().(object)
-	if successor != nil && !returns {
+	isOfEnd := successor == nil && !isManaged && len(a.later.edits[key]) > 0
+	if isOfEnd { // the last version that went with the namespace
+		successor = a.decode(a.later.edits[key][len(a.later.edits[key])-1])
+	}
+	if successor != nil && (!returns || isOfEnd) {
 		// A binding's role is immutable, so users change it by creating the binding again.
 		name, role, _ := partsOf(binding)
 		if _, laterRole, _ := partsOf(successor); *laterRole != *role {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	rbacv1 "k8s.io/api/rbac/v1"
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/join"
@@ -206,12 +207,15 @@ func TestABindingRevokedBeforeItsNamespaceWentStaysDeleted(t *testing.T) {
 	namespace := add(saved, namespaces, "n", &corev1.Namespace{})
 	saved.binding("n/team", "ann", "bob")
 	saved.binding("n/intern", "eve")
-	last.binding("n/team", "ann")
+	last.binding("n/team", "ann").RoleRef.Name = "view"
 	ca := testCA(t)
 	live, disk := objects{}.at(t, ca, 2), objects{}.at(t, ca, 1)
 	disk.Ends = []NamespaceEnd{{Name: "n", UID: string(namespace.UID), Bindings: last.at(t, ca, 1).Objects}}
 	p, view := restoredWith(t, saved.backup(t, ca), live, disk)
 	if usersOf(t, view, "n/intern") != "-" || usersOf(t, view, "n/team") != "ann" || p.Returning != nil {
 		t.Errorf("the wrong bindings have returned. %v", p)
+	}
+	if role := stored[*rbacv1.RoleBinding](t, view, roleBindings, "n/team").RoleRef.Name; role != "view" {
+		t.Errorf("the reduced role is %s again", role)
 	}
 }

@@ -39,6 +39,7 @@ type emptying struct {
 
 	lastApplication uint64            // the revision at which one was last created
 	lastOfKind      map[string]uint64 // the same, for each resource
+	lastHelmWrite   map[string]uint64 // the revision at which each release's Secrets were last written, before any uninstall
 	// uninstalls has the revision at which each Helm release began to go.
 	uninstalls map[string]uint64
 	// superseded has the roots whose claim another workload has gone on with, and their releases.
@@ -108,11 +109,15 @@ func (e *emptying) read(view *fsm.View, namespace string, departures []departure
 
 func (e *emptying) findCreations() {
 	e.lastOfKind = map[string]uint64{}
+	e.lastHelmWrite = map[string]uint64{}
 	all := slices.Clone(e.survivors)
 	for _, d := range e.departures {
 		all = append(all, d.item)
 	}
 	for _, i := range all {
+		if release := helmRelease(i.Key); release != "" {
+			e.lastHelmWrite[release] = max(e.lastHelmWrite[release], i.Modified)
+		}
 		if i.isAutomatic() || i.Key.Namespace == "" {
 			continue
 		}
@@ -125,13 +130,15 @@ func (e *emptying) findCreations() {
 
 func (e *emptying) findSuperseded() {
 	e.superseded, e.supersededReleases = map[*departed]bool{}, map[string]bool{}
-	isInUse := map[string]bool{}
+	stillUsing := map[string][]item{} // by claim
 	for _, i := range e.survivors {
 		owner := metav1.GetControllerOfNoCopy(i.meta)
 		isOfSet := owner != nil && owner.Kind == "StatefulSet" // only its pods name its claims
-		runsAlways := i.isWorkload() && i.Key.Resource != "cronjobs.batch"
-		for _, claim := range i.claims() {
-			isInUse[claim] = isInUse[claim] || runsAlways || isOfSet
+		isVisitor := i.Key.Resource == "cronjobs.batch" || (i.Key.Resource == "pods" && !i.hasOwners())
+		if isOfSet || (i.isWorkload() && !isVisitor) {
+			for _, claim := range i.claims() {
+				stillUsing[claim] = append(stillUsing[claim], i)
+			}
 		}
 	}
 	lastUser := map[string]*departed{}
@@ -139,18 +146,35 @@ func (e *emptying) findSuperseded() {
 		if d.root.Key.Resource == "jobs.batch" || d.root.Key.Resource == "cronjobs.batch" {
 			continue // it works beside a claim's application
 		}
+		// A workload that has long run beside this one is no successor.
+		isRecent := func(i item) bool { return d.root.Deleted.Sub(i.meta.GetCreationTimestamp().Time) <= Window }
 		for _, claim := range d.item.claims() {
 			last := lastUser[claim]
-			if last == nil {
-				lastUser[claim], last = d.root, d.root
+			if last == nil && d.root.Key.Resource != "pods" {
+				lastUser[claim] = d.root
 			}
-			isOfSameRelease := d.root.item.release() != "" && d.root.item.release() == last.item.release()
-			wasOutlived := last.Deleted.Sub(d.root.Deleted) > together && !isOfSameRelease
-			if isInUse[claim] || wasOutlived {
+			hasSuccessor := last != nil && isRecent(last.item) && e.follows(last, d.root)
+			if hasSuccessor || slices.ContainsFunc(stillUsing[claim], isRecent) {
 				e.superseded[d.root] = true
 			}
 		}
 	}
+}
+
+// follows reports whether a workload has come or gone well after another one, and not in one uninstall with it.
+func (e *emptying) follows(next, d *departed) bool {
+	if release := d.item.release(); release != "" && release == next.item.release() && !e.hadLeftRelease(d) {
+		return false
+	}
+	cameLater := next.item.meta.GetCreationTimestamp().Sub(d.item.meta.GetCreationTimestamp().Time) > together
+	return cameLater || next.Deleted.Sub(d.Deleted) > together
+}
+
+// hadLeftRelease reports whether Helm has gone on with a release after one of its objects was deleted, as in an upgrade.
+func (e *emptying) hadLeftRelease(d *departed) bool {
+	began, isUninstalled := e.uninstalls[d.item.release()]
+	isBeforeUninstall := isUninstalled && d.revision < began
+	return isBeforeUninstall || d.revision < e.lastHelmWrite[d.item.release()]
 }
 
 // findUninstalls leaves out the releases that were replaced.
@@ -187,20 +211,23 @@ func (e *emptying) mayHaveGoneWithAll(d *departed) bool {
 	isReplaced := d.revision < max(e.lastApplication, e.lastOfKind[d.Key.Resource])
 	isRevoked := d.Key.Resource == roleBindings && !IsDeployed(d.item.meta)
 	isSuperseded := e.superseded[d] || e.supersededReleases[d.item.release()]
-	began, isUninstalled := e.uninstalls[d.item.release()]
-	hadLeftRelease := isUninstalled && d.revision < began // as in an upgrade
-	return !isReplaced && !isRevoked && !isSuperseded && !hadLeftRelease && !d.item.isDeleteHook()
+	return !isReplaced && !isRevoked && !isSuperseded && !e.hadLeftRelease(d) && !d.item.isDeleteHook()
 }
 
-// emptiedSince returns when the namespace began to lose all its workloads. One that had none must have lost everything.
-func (e *emptying) emptiedSince() (_ time.Time, isEmptied bool) {
+// emptiedSince returns when the namespace began to lose its last workloads, without a pause.
+// One that had none must have lost everything.
+func (e *emptying) emptiedSince() (since time.Time, isEmptied bool) {
 	if slices.ContainsFunc(e.survivors, item.isWorkload) {
 		return time.Time{}, false
 	}
-	for _, d := range e.departures {
-		if d.item.isWorkload() && (e.mayHaveGoneWithAll(d.root) || e.wasUninstalled(d.root)) {
-			return d.root.Deleted.Add(-together), true
+	for _, d := range slices.Backward(e.departures) {
+		wentWithLater := !isEmptied || !d.root.Deleted.Before(since)
+		if d.item.isWorkload() && wentWithLater && (e.mayHaveGoneWithAll(d.root) || e.wasUninstalled(d.root)) {
+			since, isEmptied = d.root.Deleted.Add(-together), true
 		}
+	}
+	if isEmptied {
+		return since, true
 	}
 	return time.Time{}, !slices.ContainsFunc(e.survivors, func(i item) bool { return !i.isAutomatic() })
 }

@@ -68,6 +68,32 @@ func TestWhichEarlierDeletionsAreUndone(t *testing.T) {
 			c.now = c.now.Add(2 * together)
 			c.remove(next)
 		}, "(-db) -postgres"},
+		"a rename by Helm, and then an emptying": {func(c *cluster) {
+			old := c.deployment("db", ofRelease, "data")
+			c.secret(helmSecretPrefix+"shop.v2", "pending-upgrade")
+			next := c.deployment("postgres", ofRelease, "data")
+			c.remove(old)
+			c.secret(helmSecretPrefix+"shop.v2", "deployed")
+			c.remove(next)
+		}, "(-db) -postgres shop.v2=deployed"},
+		"a successor, and a prompt emptying": {func(c *cluster) {
+			old := c.deployment("db", nil, "data")
+			c.now = c.now.Add(time.Hour)
+			c.remove(old, c.deployment("postgres", nil, "data"))
+		}, "(-db) -postgres"},
+		"cleaning up, and a later emptying": {func(c *cluster) {
+			web := c.deployment("web", nil)
+			c.remove(c.deployment("retired", nil), c.secret("leaked", ""))
+			c.now = c.now.Add(5 * together)
+			c.remove(web)
+		}, "(-retired) -web (-leaked)"},
+		"an uninstall beside an old user of the claim, and another upgrade": {func(c *cluster) {
+			c.deployment("browser", nil, "data")
+			uninstall := c.install(c.deployment("db", ofRelease, "data"))
+			c.now = c.now.Add(time.Hour)
+			uninstall()
+			c.secret(helmSecretPrefix+"other.v2", "deployed")
+		}, "browser -db other.v2=deployed -shop.v1=deployed"},
 		"a renamed Service": {func(c *cluster) { c.remove(c.service("v1")); c.service("v2") }, "(-v1) v2"},
 		"cleaning up beside a workload": {func(c *cluster) {
 			c.deployment("web", nil)
@@ -94,7 +120,7 @@ func TestWhichEarlierDeletionsAreUndone(t *testing.T) {
 		}, "(-db) -postgres -shop.v1=deployed"},
 		"an uninstall, and a look with a pod": {func(c *cluster) {
 			c.install(c.deployment("db", ofRelease, "data"))()
-			c.pod("look")
+			c.pod("look", "data")
 		}, "-db look -shop.v1=deployed"},
 		"an uninstall, and a later application": {func(c *cluster) {
 			c.install(c.deployment("db", ofRelease))()

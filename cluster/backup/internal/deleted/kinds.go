@@ -10,7 +10,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -95,7 +94,8 @@ func (i item) beginsApplication() bool {
 	case "services", "ingresses.networking.k8s.io":
 		return true
 	}
-	return i.podSpec() != nil || helmRelease(i.Key) != "" || resource.ByGroupResource(i.Key.Resource) == nil
+	isInstallation := helmRelease(i.Key) != "" && strings.HasSuffix(i.Key.Name, ".v1")
+	return i.podSpec() != nil || isInstallation
 }
 
 // IsDeployed reports whether Helm, Argo CD or Flux has made an object.

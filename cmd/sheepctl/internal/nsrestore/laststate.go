@@ -119,7 +119,7 @@ func isWorkload(o *object) bool {
 	return stageOf(o) == stageWorkloads && !isLeftOver
 }
 
-// addWithheld adds the withheld objects that a selector names as KIND/NAME, with what they own and the claims that they use.
+// addWithheld adds the withheld objects that a selector names as KIND/NAME, with what they own and what their pods need.
 func (s *Saved) addWithheld(only []string) error {
 	if s.last == nil {
 		return nil
@@ -128,7 +128,8 @@ func (s *Saved) addWithheld(only []string) error {
 	isWanted := func(o *object) bool {
 		isNamed := slices.ContainsFunc(only, func(selector string) bool { return strings.Contains(selector, "/") && o.matches(selector) })
 		return isNamed || slices.ContainsFunc(taken, func(user *object) bool {
-			return o.isOwnedBy(user) || (o.resource == claims && usesClaim(user, o.GetName()))
+			isNeeded := isSetting(o) && refersTo(user.Object["spec"], o)
+			return isNeeded || o.isOwnedBy(user) || (o.resource == claims && usesClaim(user, o.GetName()))
 		})
 	}
 	for {
