@@ -59,7 +59,7 @@ func controllers(t *leaderTerm) []plan.Controller {
 		volumemover.TargetController(c),
 		disruption.Controller(c),
 		quota.Controller(c),
-		deployment.WithProxies(deployment.Controller(c), t.Proxies),
+		deployment.Controller(c, t.Proxies),
 		deployment.LostClientsController(c),
 		rebalance.Controller(c),
 		daemonset.Controller(c),

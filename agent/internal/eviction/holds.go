@@ -64,7 +64,9 @@ func (m *Manager) saveHolds() {
 	defer m.holdsMu.Unlock()
 	text, err := json.Marshal(m.holds)
 	if len(m.holds) == 0 {
-		err = os.RemoveAll(m.cfg.HoldsFile)
+		if err = os.Remove(m.cfg.HoldsFile); errors.Is(err, fs.ErrNotExist) {
+			err = nil
+		}
 	} else if err == nil {
 		err = atomicfile.Replace(m.cfg.HoldsFile, text, 0o600)
 	}

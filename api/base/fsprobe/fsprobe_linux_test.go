@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/moby/sys/mountinfo"
+
+	_ "github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 func TestOnlyPathsThroughFUSEAreProbed(t *testing.T) {

@@ -33,9 +33,9 @@ type pass struct {
 	setsOf plan.Owned[*appsv1.ReplicaSet]
 }
 
-// Controller returns the controller of Deployments, ReplicaSets and ReplicationControllers.
-func Controller(c *config.Config) plan.Controller {
-	return plan.Controller{
+// Controller returns the controller of Deployments, ReplicaSets and ReplicationControllers. proxies may be nil.
+func Controller(c *config.Config, proxies Proxies) plan.Controller {
+	controller := plan.Controller{
 		Name:                   "replication",
 		Period:                 c.ReplicationPeriod,
 		Kinds:                  []string{res.Deployments, res.ReplicaSets, res.ReplicationControllers, res.Pods, res.Nodes},
@@ -44,6 +44,7 @@ func Controller(c *config.Config) plan.Controller {
 		RetryOnAdmissionChange: true,
 		Plan:                   Plan,
 	}
+	return withProxies(controller, proxies)
 }
 
 // Plan makes ReplicaSets for Deployments, and pods for ReplicaSets and

@@ -343,7 +343,7 @@ func TestReplacementsOnTheLostNodeAreLimited(t *testing.T) {
 func TestVerdictNeedsNoTick(t *testing.T) {
 	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
 		spreadOut(c, plantest.Deployment("web", 3))
-		runners := []*runner.Runner{runner.New(c.Env(), Controller(&c.Config))}
+		runners := []*runner.Runner{runner.New(c.Env(), Controller(&c.Config, nil))}
 		c.Drain(runners)
 		plantest.WithoutTicks(runners[0])
 		c.Judge("c", wire.Lost)

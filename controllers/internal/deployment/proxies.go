@@ -37,8 +37,8 @@ type consultation struct {
 	watches  []trial.Watch
 }
 
-// WithProxies lets the controller's rollouts consult the proxies, unless those are nil.
-func WithProxies(c plan.Controller, proxies Proxies) plan.Controller {
+// withProxies lets the controller's rollouts consult the proxies, unless those are nil.
+func withProxies(c plan.Controller, proxies Proxies) plan.Controller {
 	if proxies == nil {
 		return c
 	}

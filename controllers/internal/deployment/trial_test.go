@@ -84,7 +84,7 @@ func siteIngress() *networkingv1.Ingress {
 // pass lets seconds pass. Each pass has a new controller, as after a change of the leader.
 func (s *siteTest) pass(seconds int) {
 	planner := func(w *plan.World) (*plan.Plan, error) {
-		c := WithProxies(Controller(&s.c.Config), s)
+		c := Controller(&s.c.Config, s)
 		c.Gather(s.Context(), w)
 		return c.Plan(w)
 	}

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	_ "github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // gatesVersion is the Kubernetes version that the lists below describe. They come from Kubernetes' list of gates
