@@ -120,9 +120,8 @@ func (ro *rollout) consultProxies() *trial.Proof {
 	}
 	compares := state != "" && ro.rollsBack()
 	pods := ro.reachablePods(ro.newSet)
-	isUndo := state == "" && ro.newSet.Annotations[revisionHistoryAnnotation] != ""
 	var a *audience
-	if compares || (!isUndo && slices.ContainsFunc(pods, ro.mayNotListen)) {
+	if compares || slices.ContainsFunc(pods, ro.mayNotListen) {
 		a = ro.findAudience()
 	}
 	// The old pods may fail for a moment, which says nothing until a new pod is ready beside them.

@@ -140,14 +140,19 @@ func TestHealthyReleasePassesItsTrial(t *testing.T) {
 			s.fails, s.watches = true, 0 // the old pods are gone
 			s.pass(20)
 			s.want("v2", "v2", reasonSetAvailable, 0)
-
-			s.refuses = true
-			s.apply(plantest.WithImage("v1")) // an undo
-			s.pass(8)
-			s.want("v1", "v1", reasonSetAvailable, 0)
 			if s.watches > 0 {
 				s.Errorf("%d watches after the rollout", s.watches)
 			}
+
+			s.refuses, s.fails = true, false
+			s.apply(plantest.WithImage("v1")) // an undo waits for the port, and has no trial
+			s.pass(8)
+			if unavailable := n / 4; replicas(s.set("v2")) != n-unavailable {
+				s.Errorf("the sizes are %v before the earlier revision listens", s.c.ReplicaSetSizes())
+			}
+			s.refuses = false
+			s.pass(15)
+			s.want("v1", "v1", reasonSetAvailable, 0)
 		})
 	}
 }
