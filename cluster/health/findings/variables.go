@@ -73,7 +73,7 @@ func checkVariables(v *view, out *results) {
 				continue
 			}
 			released := v.workloads.Released(p)
-			if changed.Sub(released) <= dateError && v.since(released) < maintenanceTime {
+			if changed.Sub(released) <= dateError && v.since(released) < maintenanceTime && v.workloads.RestartsAsItIs(w) {
 				continue // a rollout replaces the pod, as after `helm upgrade`
 			}
 			key := variablesKey(w, variable.Source)

@@ -1,6 +1,7 @@
 package findings
 
 import (
+	"encoding/json"
 	"fmt"
 	"strings"
 	"testing"
@@ -45,6 +46,13 @@ func TestPodsWithOldVariables(t *testing.T) {
 		}
 		return found
 	}
+	rolledBack := func(s *State) *State {
+		const status = `{"conditions": [{"type": "Progressing", "status": "False", "reason": "ProgressDeadlineExceeded"}]}`
+		if err := json.Unmarshal([]byte(status), &s.Controllers[0].Status); err != nil {
+			t.Fatal(err)
+		}
+		return s
+	}
 	password := change(60, "ann:old", "ann:new")
 	for name, c := range map[string]struct {
 		state *State
@@ -61,6 +69,8 @@ func TestPodsWithOldVariables(t *testing.T) {
 		"before the start":      {state(oneKey, day, change(7200, "ann:old", "ann:new")), false},
 		"only a volume":         {state(`"args": []`, day, password), false},
 		"a rollout follows":     {state(oneKey, 59*time.Second, password), false},
+		"a rollout has failed":  {rolledBack(state(oneKey, 59*time.Second, password)), true},
+		"after a failure":       {rolledBack(state(oneKey, 5*time.Minute, password)), true},
 		"a rollout has left it": {state(oneKey, 1799*time.Second, change(1800, "ann:old", "ann:new")), true},
 		"after a rollout":       {state(oneKey, 5*time.Minute, password), true},
 	} {
