@@ -38,6 +38,10 @@ func TestAutomaticRollback(t *testing.T) {
 				{args: "wait --for=condition=Progressing deployment/guarded --timeout=1s", want: []string{"timed out"}, refused: true},
 			})
 
+			space.steps(t, []step{
+				{args: "run console --from deployment/guarded -- /missing", want: []string{"was rolled back", "the image " + webRef}, refused: true},
+			})
+
 			if name == "helm3" { // the event's advice
 				kubectl.run(t, "rollout", "undo", "deployment/guarded", "--to-revision=1")
 			} else {

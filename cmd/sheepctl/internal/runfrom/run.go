@@ -31,6 +31,7 @@ import (
 	"k8s.io/utils/exec"
 
 	"github.com/shepherd-project/shepherd/api/base/input"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/api/wire/podrun"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/poll"
 )
@@ -110,7 +111,30 @@ func (r *run) source(ctx context.Context, client kubernetes.Interface) (*appsv1.
 	if name == "" || !slices.Contains([]string{"deployment", "deployments", "deploy"}, kind) {
 		return nil, fmt.Errorf("--from %q names no Deployment; write it as in --from deployment/web", r.From)
 	}
-	return client.AppsV1().Deployments(r.Namespace).Get(ctx, name, metav1.GetOptions{})
+	d, err := client.AppsV1().Deployments(r.Namespace).Get(ctx, name, metav1.GetOptions{})
+	if err != nil || r.Image != "" || d.Annotations[wire.AnnotationAutoRollback] == "" {
+		return d, err
+	}
+	sets, err := client.AppsV1().ReplicaSets(r.Namespace).List(ctx, metav1.ListOptions{LabelSelector: metav1.FormatLabelSelector(d.Spec.Selector)})
+	if err != nil {
+		return nil, fmt.Errorf("check whether deployment/%s was rolled back: %w", name, err)
+	}
+	if set := standIn(d, sets.Items); set != nil {
+		r.warn("deployment/%s was rolled back; using the template of its replica set %s, which serves", name, set.Name)
+		d.Spec.Template = set.Spec.Template
+		delete(d.Spec.Template.Labels, appsv1.DefaultDeploymentUniqueLabelKey)
+	}
+	return d, nil
+}
+
+// standIn returns the ReplicaSet that runs in place of a Deployment's failed template, or nil.
+func standIn(d *appsv1.Deployment, sets []appsv1.ReplicaSet) *appsv1.ReplicaSet {
+	for i := range sets {
+		if set := &sets[i]; metav1.IsControlledBy(set, d) && set.Annotations[wire.AnnotationFailedTemplate] != "" {
+			return set
+		}
+	}
+	return nil
 }
 
 // start creates the pod, or finds that of the same request.
