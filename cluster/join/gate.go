@@ -149,6 +149,7 @@ func (g *Gate) Register(mux *http.ServeMux) {
 	mux.HandleFunc("POST "+wire.PathRotateToken, g.serve(g.only(pki.RoleAdmin), g.rotateToken))
 	mux.HandleFunc("POST "+PathAdminCertificate, g.serve(g.only(pki.RoleAdmin), g.issueAdmin))
 	mux.HandleFunc("POST "+PathRotateAdmin, g.serve(g.only(pki.RoleAdmin), g.rotateAdmin))
+	mux.HandleFunc("POST "+PathReassignNode, g.serve(g.only(pki.RoleAdmin), g.reassignNode))
 	mux.HandleFunc("POST "+pathSupersession, g.serve(g.only(pki.RoleServer), g.supersession))
 	mux.HandleFunc("POST "+pathClone, g.serve(g.only(pki.RoleServer), g.noteClone))
 	if g.cfg.OwnCA != nil {

@@ -25,6 +25,8 @@ func (g *Gate) HandleForwarded(ctx context.Context, req *wire.Request) *wire.Res
 	switch req.Path {
 	case pathClaim:
 		return g.claimNode(ctx, req.Body)
+	case pathReassign:
+		return g.storeReassignment(ctx, req.Body)
 	case pathMember:
 		return g.addMember(ctx, req.Body)
 	case pathTokens:

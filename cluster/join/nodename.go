@@ -23,6 +23,7 @@ import (
 //	                                 ^────── join with a new key ────┘
 //
 // So revocation needs no dates and nothing in the certificate.
+// An administrator can also give a held name to another key: see Reassignment.
 
 const (
 	// claimGrace is how long a node's name stays reserved for a machine that

@@ -83,7 +83,9 @@ func TestSecondAdministrator(t *testing.T) {
 	for _, path := range []string{backup.PathFile, volumebackup.PathRead + "x", volumebackup.PathStatus + "/../backup/passphrase"} {
 		c.fails("get --raw "+path+operator, "logged in")
 	}
-	for _, path := range []string{wire.PathRotateToken, wire.PathRotateKey, join.PathAdminCertificate, join.PathRotateAdmin, join.PathRotateCA} {
+	for _, path := range []string{
+		wire.PathRotateToken, wire.PathRotateKey, join.PathAdminCertificate, join.PathRotateAdmin, join.PathRotateCA, join.PathReassignNode,
+	} {
 		c.fails("create --raw "+path+" -f "+change+operator, "logged in")
 	}
 	c.ok("access revoke operator")

@@ -82,15 +82,24 @@ func (t *restore) download(ctx context.Context, s *machine.Service, path string)
 // refuses reports whether the backup reserves an agent's name for another key than its own: the
 // machine is blank, or has joined again since.
 func (t *restore) refuses(ctx context.Context, s *machine.Service) (bool, error) {
-	hash := "none"
-	if s.Member() {
-		text, err := s.Host.Read(ctx, s.DataDir()+"/agent/agent.crt")
-		if err != nil {
-			return false, err
-		}
-		if certs, err := cert.ParseCertsPEM([]byte(text)); err == nil { // else it joins with its token
-			hash = pki.CertKeyHash(certs[0])
-		}
+	hash, err := keyOf(ctx, s)
+	if err != nil {
+		return false, err
 	}
-	return join.CheckNodeKey(t.backup.Store.View(), s.Name(), hash) != nil, nil
+	return join.CheckNodeKey(t.backup.Store.View(), s.Name(), cmp.Or(hash, "none")) != nil, nil
+}
+
+// keyOf returns the hash of the key in an agent's certificate, or "" if it has none. It then joins with its token.
+func keyOf(ctx context.Context, s *machine.Service) (string, error) {
+	if !s.Member() {
+		return "", nil
+	}
+	text, err := s.Host.Read(ctx, s.DataDir()+"/agent/agent.crt")
+	if err != nil {
+		return "", err
+	}
+	if certs, err := cert.ParseCertsPEM([]byte(text)); err == nil {
+		return pki.CertKeyHash(certs[0]), nil
+	}
+	return "", nil
 }

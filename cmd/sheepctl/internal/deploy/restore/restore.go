@@ -4,6 +4,7 @@
 //	check.go, plan.go             the checks before the first change; announce.go prints their results
 //	lineage.go, succession.go     which machine follows which old one
 //	repeat.go                     whether an unfinished restore may be continued
+//	namesakes.go                  a machine that a later run lists in place of another with its name
 //	protections.go                what the old servers have revoked since the backup
 //	rehearsal.go, spares.go       a test restore, and the machines that still have one
 //	apiaddress.go, vip.go         the addresses that clients use
@@ -135,8 +136,8 @@ func Run(ctx context.Context, o session.Options, options Options) (err error) {
 		Choose: choose,
 		Plan:   []session.Step{t.planOrContinue},
 		Act: []session.Step{t.eraseRehearsals, t.replaceState, t.installer.StartFirst, t.useSource, t.refuseUndeclaredTest,
-			t.holdVolumes, t.holdContested, t.installer.RecertifyAgents, t.installer.AddServers, t.reconnectAgents, t.join, t.saveKubeconfig,
-			t.takeOver, t.prove, t.conclude},
+			t.holdVolumes, t.holdContested, t.reassignNames, t.installer.RecertifyAgents, t.installer.AddServers, t.reconnectAgents,
+			t.join, t.saveKubeconfig, t.takeOver, t.prove, t.conclude},
 		Verify: []session.Step{t.installer.FinishUp},
 	})
 }
