@@ -30,7 +30,7 @@ func TestValidateJobs(t *testing.T) {
 		{`spec: {template: {spec: {activeDeadlineSeconds: 5}}}`, ``},
 		{`spec: {managedBy: example.com/other}`, ``},
 		{`spec: {managedBy: other}`, `spec.managedBy: Invalid value: "other"`},
-		{`spec: {scheduling: {disruptionMode: {}}}`, `spec.scheduling: Forbidden: pod groups are not supported`},
+		{`spec: {scheduling: {disruptionMode: {}}}`, `spec.scheduling.disruptionMode: Forbidden: pod groups are not supported`},
 		// The selector.
 		{`spec: {selector: {matchLabels: {app: web}}}`, "spec.selector: Invalid value"},
 		{`spec: {template: {metadata: {labels: {batch.kubernetes.io/job-name: other}}}}`, `spec.template.metadata.labels: Invalid value`},
