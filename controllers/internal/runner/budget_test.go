@@ -51,11 +51,12 @@ func largestPass(c *plantest.Cluster, controller plan.Controller) (most int64) {
 
 func TestPassIsLimitedByBytes(t *testing.T) {
 	const owners, pods = 5, 45
+	withoutProxies := func(c *config.Config) plan.Controller { return deployment.Controller(c, nil) }
 	for name, test := range map[string]struct {
 		controller func(*config.Config) plan.Controller
 		owner      func(name string) plan.Object
 	}{
-		"ReplicaSets": {deployment.Controller, func(name string) plan.Object { return largeReplicaSet(name, pods) }},
+		"ReplicaSets": {withoutProxies, func(name string) plan.Object { return largeReplicaSet(name, pods) }},
 		"DaemonSets": {daemonset.Controller, func(name string) plan.Object {
 			set := plantest.DaemonSet(name)
 			set.Spec.Template.Annotations = ballast
@@ -124,7 +125,7 @@ func TestDeferredKeysDoNotStarve(t *testing.T) {
 		}
 		plantest.Create(c, plantest.ReplicaSet("small", 2))
 		c.Config.MaxStateBytes = c.Store.View().Size() + 100<<10
-		r := runner.New(c.Env(), deployment.Controller(&c.Config))
+		r := runner.New(c.Env(), deployment.Controller(&c.Config, nil))
 		plantest.WithoutTicks(r)
 		for range len(large) {
 			for _, key := range large {

@@ -36,7 +36,7 @@ func TestConflictingOwnerLeavesTheQuotaBatch(t *testing.T) {
 			plantest.Create(c, plantest.ReplicaSet(fmt.Sprint("web-", i), 2))
 		}
 		env := c.Env()
-		r := runner.New(env, deployment.Controller(env.Config))
+		r := runner.New(env, deployment.Controller(env.Config, nil))
 		env.Propose = func(ctx context.Context, command fsm.Command) (fsm.Result, error) {
 			plantest.Edit(c, plantest.ReplicaSet("web-0", 0), func(s *appsv1.ReplicaSet) { s.Spec.MinReadySeconds++ })
 			return c.Propose(ctx, command)

@@ -22,7 +22,7 @@ func withIdleSets(t *testing.T, sets int, test func(c *plantest.Cluster, r *runn
 			set.Status.ObservedGeneration = set.Generation
 			c.MustApply((&plan.Change{}).Create(set))
 		}
-		r := runner.New(c.Env(), deployment.Controller(&c.Config))
+		r := runner.New(c.Env(), deployment.Controller(&c.Config, nil))
 		test(c, r, func() runner.Result {
 			out, err := r.Reconcile(t.Context())
 			if err != nil {
