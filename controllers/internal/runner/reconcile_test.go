@@ -19,7 +19,7 @@ func withIdleSets(t *testing.T, sets int, test func(c *plantest.Cluster, r *runn
 		for i := range sets {
 			set := plantest.ReplicaSet(fmt.Sprint("idle-", i), 0)
 			c.World().PrepareForCreate(set)
-			set.Status.ObservedGeneration = set.Generation
+			set.Status.ObservedGeneration, set.Status.TerminatingReplicas = set.Generation, new(int32(0))
 			c.MustApply((&plan.Change{}).Create(set))
 		}
 		r := runner.New(c.Env(), deployment.Controller(&c.Config, nil))
