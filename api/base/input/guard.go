@@ -3,6 +3,7 @@ package input
 import (
 	"context"
 	"fmt"
+	"runtime/debug"
 	"sync"
 	"time"
 
@@ -24,6 +25,7 @@ type Guard struct {
 }
 
 // Guarded returns the results of call, or an error that names the subject if there are none in time.
+// A panic of call is one of its results, so it reaches the loop of the caller, and does not end the process.
 func Guarded[T any](ctx context.Context, g *Guard, subject string, call func() (T, error)) (T, error) {
 	var value, none T
 	var err error
@@ -31,14 +33,23 @@ func Guarded[T any](ctx context.Context, g *Guard, subject string, call func() (
 		return none, g.timedOut(subject)
 	}
 	done := make(chan struct{})
+	var panicked error
 	go func() {
 		defer close(done)
+		defer func() {
+			if cause := recover(); cause != nil {
+				panicked = fmt.Errorf("%v\n\n%s", cause, debug.Stack())
+			}
+		}()
 		value, err = call()
 	}()
 	timeout := time.NewTimer(g.Timeout)
 	defer timeout.Stop()
 	select {
 	case <-done:
+		if panicked != nil {
+			panic(panicked)
+		}
 		return value, err
 	case <-ctx.Done():
 		return none, ctx.Err()

@@ -62,8 +62,7 @@ func TestLeaderSurvivesFaultsOfTheShare(t *testing.T) {
 			return nil
 		}
 		s.schedule.Store = s.dir
-		// A job that hangs keeps its name, so that the same job does not pile up.
-		return looptest.Work{Run: s.Run, Done: s.beganBackup, HangBlocks: true}
+		return looptest.Work{Run: s.Run, Done: s.beganBackup}
 	})
 }
 
