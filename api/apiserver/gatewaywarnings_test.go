@@ -29,7 +29,7 @@ spec:
 	const retry, listener = "rules: [{retry: {attempts: 2}}]", "listeners: [{name: db, protocol: TCP, port: 8000}]"
 	for i, step := range []struct{ kind, name, spec, warning string }{
 		{"GatewayClass", "own", "controllerName: " + wire.IngressController, ""},
-		{"HTTPRoute", "", "parentRefs: [{name: later}], " + retry, "spec.rules[0], whose requests get status 500: retry is not supported"},
+		{"HTTPRoute", "", "parentRefs: [{name: later}], " + retry, "spec.rules[0] is served without retry: it is not supported"},
 		{"GatewayClass", "other", "controllerName: example.com/other", ""},
 		{"HTTPRoute", "", "parentRefs: [{name: later}], " + retry, ""},
 		{"Gateway", "own", "gatewayClassName: own, listeners: [{name: web, protocol: HTTP, port: 80}]", ""},
