@@ -67,6 +67,7 @@ A [test](../../scripts/internal/controllerparity/doc.go) takes generated sequenc
 Each creates a workload, disturbs it and repairs it. After each step, the test compares which objects exist, and their owners, revisions and
 statuses. It also changes Shepherd's leader between the steps. It fails on any difference that is not listed here.
 It does not compare events, the lengths of backoffs, or [lost nodes](failures.md). [Scheduling](scheduling.md#differences-from-kubernetes) has its own comparison.
+Behind a site, a rollout also [keeps old pods](rollouts.md#behind-a-site) until the new ones accept connections.
 
 | Difference | Reason |
 |---|---|`
