@@ -68,7 +68,7 @@ func TestFINToADeadPeerIsNoUnsentData(t *testing.T) {
 
 // The subflow's own queue is empty while the reader's window is closed.
 //
-//gate:optional
+//gate:optional a kernel may lack Multipath TCP
 func TestMultipathDataIsUnsentToo(t *testing.T) {
 	const size = 1 << 20
 	inBothFamilies(t, func(t *testing.T, l *resetLab) {

@@ -122,8 +122,12 @@ func (srv *instance) startAPI() (err error) {
 	own.Handle("POST "+join.PathCredential, srv.gate.CredentialHandler())
 	own.HandleFunc("GET "+wire.PathDiagnosis, srv.serveDiagnosis)
 	own.HandleFunc("GET "+join.PathRotateAdmin, srv.serveRotation)
+	routes := split(srv.byRBAC(srv.admitAdministrators(own)), dashboard.Handler(srv.api))
 	srv.http = &http.Server{
-		Handler: srv.dated(srv.sendAway(split(srv.byRBAC(srv.admitAdministrators(own)), dashboard.Handler(srv.api)))), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 3 * time.Minute, MaxHeaderBytes: 64 << 10,
+		Handler:             srv.dated(srv.sendAway(routes)),
+		ReadHeaderTimeout:   10 * time.Second,
+		IdleTimeout:         3 * time.Minute,
+		MaxHeaderBytes:      64 << 10,
 		MaxHeaderValueCount: port.MaxHeaderValues,
 		ErrorLog:            srv.logger.Named("http").StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug}),
 	}

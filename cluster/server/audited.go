@@ -28,7 +28,8 @@ func (srv *instance) audited(own http.Handler) http.Handler {
 		id, known := srv.identify(r)
 		refused := rec.status == http.StatusUnauthorized || rec.status == http.StatusForbidden
 		user := userOf(r)
-		changes := (user.isAdministrator || (known && id.Role == pki.RoleAdmin)) && r.Method != http.MethodGet
+		hasAdminCertificate := known && id.Role == pki.RoleAdmin
+		changes := (user.isAdministrator || hasAdminCertificate) && r.Method != http.MethodGet
 		reveals := r.URL.Path == backup.Path || r.URL.Path == backup.PathPassphrase || r.URL.Path == backup.PathFile
 		if !refused && !changes && !reveals && r.URL.Path != wire.PathJoin {
 			return

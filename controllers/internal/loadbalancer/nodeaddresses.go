@@ -33,7 +33,8 @@ func splitByAddresses(p *plan.Plan, all []*balancer, nodes []*corev1.Node) (with
 		s, first := b.service, i == 0 || all[i-1].service != b.service
 		_, otherProxy := s.Labels[labelOtherProxy]
 		has := lbstatus.UsesNodeAddresses(s)
-		wants := offered && !otherProxy && s.Spec.LoadBalancerIP == "" && (has || len(lbstatus.RequestOf(s).Addresses) == 0)
+		wantsOwnAddress := s.Spec.LoadBalancerIP != "" || (!has && len(lbstatus.RequestOf(s).Addresses) > 0)
+		wants := offered && !otherProxy && !wantsOwnAddress
 		switch {
 		case !has && (!wants || len(s.Status.LoadBalancer.Ingress) > 0):
 			withVIPs = append(withVIPs, b)

@@ -61,7 +61,8 @@ func (m *Manager) plan(ctx context.Context, r Request, role rbacv1.RoleRef) (p p
 // namespaces, which a renewal without its flags would otherwise do.
 func (m *Manager) lacksRole(ctx context.Context, r Request, role rbacv1.RoleRef, grant *rbacv1.ClusterRoleBinding) (bool, error) {
 	_, unreadable := access.Expiry(grant)
-	if unreadable != nil || grant.DeletionTimestamp != nil || (r.Namespace == "" && grant.RoleRef != role) {
+	isOtherClusterRole := r.Namespace == "" && grant.RoleRef != role
+	if unreadable != nil || grant.DeletionTimestamp != nil || isOtherClusterRole {
 		return false, fmt.Errorf("%s has access already: to renew it, give a role and a namespace that `sheepctl access list` shows; "+
 			"to add a role, give another --namespace; to replace it, first run `sheepctl access revoke %[1]s`", r.Name)
 	}

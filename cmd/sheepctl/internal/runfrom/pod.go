@@ -126,7 +126,8 @@ func place(pod *corev1.Pod, d *appsv1.Deployment) {
 		return err == nil && selector.Matches(labels.Set(pod.Labels))
 	}
 	if apart := spec.Affinity.PodAntiAffinity; apart != nil {
-		apart.RequiredDuringSchedulingIgnoredDuringExecution = slices.DeleteFunc(apart.RequiredDuringSchedulingIgnoredDuringExecution, selectsReplicas)
+		required := &apart.RequiredDuringSchedulingIgnoredDuringExecution
+		*required = slices.DeleteFunc(*required, selectsReplicas)
 		apart.PreferredDuringSchedulingIgnoredDuringExecution = nil
 	}
 

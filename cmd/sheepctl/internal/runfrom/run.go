@@ -105,6 +105,7 @@ func Run(ctx context.Context, config *rest.Config, request Request, streams gene
 	return r.leftRunning(err)
 }
 
+// source returns the Deployment with the template to copy. After a rollback, that is the serving one, unless Image is set.
 func (r *run) source(ctx context.Context, client kubernetes.Interface) (*appsv1.Deployment, error) {
 	kind, name, _ := strings.Cut(r.From, "/")
 	kind = strings.TrimSuffix(strings.ToLower(kind), ".apps")
@@ -115,7 +116,8 @@ func (r *run) source(ctx context.Context, client kubernetes.Interface) (*appsv1.
 	if err != nil || r.Image != "" || d.Annotations[wire.AnnotationAutoRollback] == "" {
 		return d, err
 	}
-	sets, err := client.AppsV1().ReplicaSets(r.Namespace).List(ctx, metav1.ListOptions{LabelSelector: metav1.FormatLabelSelector(d.Spec.Selector)})
+	selected := metav1.ListOptions{LabelSelector: metav1.FormatLabelSelector(d.Spec.Selector)}
+	sets, err := client.AppsV1().ReplicaSets(r.Namespace).List(ctx, selected)
 	if err != nil {
 		return nil, fmt.Errorf("check whether deployment/%s was rolled back: %w", name, err)
 	}
