@@ -117,7 +117,7 @@ type Leadership interface {
 	LeadershipChanged() <-chan struct{}
 }
 
-// ProbeSource is what one server knows of the agents' probes and heartbeats. cluster.Node is one.
+// ProbeSource is what one server knows of the agents' probes and heartbeats. consensus.Node is one.
 type ProbeSource interface {
 	// ProbeReports returns the current reports of silent nodes, by observer.
 	ProbeReports() map[string]wire.ProbeReport
@@ -127,7 +127,7 @@ type ProbeSource interface {
 	LocalAges() map[string]time.Duration
 }
 
-// Agents are the agents' connections to this server. api.Streams is one.
+// Agents are the agents' connections to this server. apiserver.Streams is one.
 type Agents interface {
 	// Nodes returns the nodes whose agents are connected, sorted.
 	Nodes() []string
@@ -138,7 +138,7 @@ type Agents interface {
 // Proxies are the ingress proxies, which compare the revisions of a Deployment. monitor.Monitor is one.
 type Proxies = deployment.Proxies
 
-// Aggregator reaches the extension API servers. api.Server has one.
+// Aggregator reaches the extension API servers. apiserver.Server has one.
 type Aggregator interface {
 	// Availability returns the result of the latest probes by APIService. It does not block.
 	Availability() map[types.UID]apiregistrationv1.APIServiceCondition

@@ -65,7 +65,8 @@ var ErrNoProbe = errors.New("no probe to the address would cross the network")
 // ProbeAddress reports whether the network delivers a TCP port's packets to a machine that responds.
 //
 // The probe skips this node's Service rules. A node that has the address resets it before any Service,
-// source range or host firewall sees it, so the result depends on none of them.
+// source range or host firewall sees it, so the result depends on none of them. Callers probe a Service's own
+// ports, because a provider's firewall must admit those anyway.
 func (m *Manager) ProbeAddress(ctx context.Context, to netip.AddrPort) (responds bool, err error) {
 	err = m.inNode(func() error {
 		route, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(to)) // sends nothing

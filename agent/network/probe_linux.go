@@ -19,7 +19,7 @@ import (
 
 // A node's kernel replies to pings at the first two addresses of its pod CIDR, which no pod gets.
 // The first is never routed through a tunnel, so it shows whether the network carries pod
-// addresses. The second takes the same path as pods.
+// addresses. The second takes the same path as pods. Both reply while the node's agent is stopped.
 //
 // Two nodes whose direct probes fail add each other as WireGuard peers, and move their routes
 // after the handshake. So no route leads into a tunnel that the other side does not have.

@@ -15,7 +15,8 @@ import (
 // The main routing table sends pod IPs into the tunnel, and node IPs past it. Between public nodes, a packet mark
 // selects another table for two exceptions:
 //
-//   - DRBD connects node IPs, and takes the tunnel. Its connections move without noticing.
+//   - DRBD connects node IPs, and takes the tunnel. Its connections move without noticing, so the two agents need
+//     not agree on the moment. Another address would need a reconnect, which costs a claim and a resync.
 //   - A connection between a pod and an address outside the pod CIDRs keeps the direct route, because its replies
 //     take that. These are mostly older than the tunnel. The kernel would end a masqueraded one if its interface changed.
 //

@@ -9,9 +9,10 @@ import (
 // maxSessions is how many TLS sessions a pool keeps.
 const maxSessions = 16
 
-// sessionSlot holds the TLS session of one server and one client certificate. A resumed session
-// presents the certificate with which it began, so it must not outlive a renewal. Both sides check
-// the certificates of a resumed session as they do those of a new one.
+// sessionSlot holds the TLS session of one server and one client certificate, because full handshakes
+// are the largest cost of a reconnect. A resumed session presents the certificate with which it began,
+// so it must not outlive a renewal. Both sides check the certificates of a resumed session as they do
+// those of a new one.
 type sessionSlot struct {
 	cache tls.ClientSessionCache
 	key   string

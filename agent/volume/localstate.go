@@ -20,6 +20,9 @@ import (
 	"github.com/shepherd-project/shepherd/api/volume/handover"
 )
 
+// A local volume's directory is created once. An application would take an empty or outdated directory for its
+// data, and only an operator can tell that such a directory is wanted.
+//
 // Invariant: a pod mounts a local volume only when the cluster's record names that directory and that use, and
 // permits no empty directory. The directory and its stamp become durable first, then the record changes, and then
 // the pod starts. A crash in between leaves a directory that nobody has used since.

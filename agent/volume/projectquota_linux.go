@@ -47,7 +47,8 @@ type diskLimits struct {
 var errNotEnforced = errors.New("quotas are off; mount the file system with the option prjquota")
 
 // A project with a hard limit and no soft one has all files of its directory. Any other may lack those that were
-// there before the file system had quotas, and the kernel refuses to rename or link such a file.
+// there before the file system had quotas, and the kernel refuses to rename or link such a file. A mark in the
+// volume could not say this, because it would be copied to disks where it is wrong.
 func (l *diskLimits) coversTree() bool { return l.hardBlocks > 0 && l.softBlocks == 0 }
 
 // project is a directory that has a project of its own.

@@ -18,7 +18,8 @@ var (
 )
 
 // ReadFile returns up to limit bytes of a regular file in one of the pod's emptyDir volumes. The
-// error for a missing file is fs.ErrNotExist.
+// error for a missing file is fs.ErrNotExist. It reads from the host's side, because the container
+// that needs the file does not exist yet, and need not mount the volume.
 //
 // The pod controls the volume, and the agent reads as root. So the path may cross no mount and may not
 // leave the volume, and the file is opened only when it is known to be neither a FIFO nor a device.

@@ -34,7 +34,7 @@ type Leader interface {
 	Now() time.Time
 }
 
-// Consensus is what the API needs of the replicated machine. *cluster.Node is one.
+// Consensus is what the API needs of the replicated machine. *consensus.Node is one.
 type Consensus interface {
 	Leader
 	// ReadIndex returns once the local store holds everything that was

@@ -64,7 +64,8 @@ func (p *Puller) Start(life context.Context, r Request, notify func()) *Pull {
 	return t
 }
 
-// fallback is one pod's pull, and the copy that may run beside it.
+// fallback is one pod's pull, and the copy that may run beside it. Ending a silent pull would need a timeout:
+// a short one would break slow registries, and a long one would delay replacements.
 type fallback struct {
 	*Puller
 	life    context.Context

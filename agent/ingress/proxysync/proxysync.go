@@ -5,6 +5,9 @@
 // connections wait for the next one. The next agent gets them back from the proxy. A proxy of
 // another version is replaced. Its successor accepts on the same sockets before it is told to drain,
 // and it gets every new table until its last connection has ended.
+//
+// The proxy and the saved table get patches, because encoding and decoding the whole table would be most of a
+// change's cost. The proxy still compiles the whole table, so that a change swaps one pointer.
 package proxysync
 
 import (

@@ -1,5 +1,8 @@
 // Package routesync keeps the routing table of an ingress node's proxy up to date. On every other
 // node it opens no watch.
+//
+// Each ingress node computes its own table, so a route change needs no round trip to the leader. New routes
+// wait briefly for their Secrets, so that a host is not served without its certificate.
 package routesync
 
 import (

@@ -1,4 +1,5 @@
 // Package deletedpods keeps the exit state, the last output and the log files of this node's deleted pods.
+// They stay on the node, because tenants' output must not fill the Raft log.
 //
 // A pod worker only opens the logs, and lets the runtime move them. The Store's goroutine reads and writes, so
 // a slow or full disk costs a record, and never a deletion. Nothing is synced: after a crash of the

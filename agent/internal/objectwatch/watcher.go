@@ -1,7 +1,8 @@
 // Package objectwatch tells pods when a Secret or ConfigMap of their volumes has changed.
 //
 // A node may read only the objects that its pods use, so each object has a watch of its own. A watch
-// carries no data to the pods: they read the object again, as they do once a minute without one.
+// carries no data to the pods: they read the object again, as they do once a minute without one. So a volume
+// is updated in only one way, which also covers the objects beyond the limit of watches.
 package objectwatch
 
 import (

@@ -12,7 +12,7 @@ import (
 )
 
 // Restrict lets exactly these clients resolve only the cluster's names. That applies when it returns, also to a
-// DNS server that starts later.
+// DNS server that starts later, because the server looks for the client's file at each query for an outside name.
 func (k *Keeper) Restrict(clients []netip.Addr) error {
 	k.dirMu.Lock()
 	defer k.dirMu.Unlock()

@@ -54,7 +54,8 @@ type nodeState struct {
 	restarting map[string]bool
 }
 
-// lifetime returns how long a VIP may outlive the agent; 0 is for ever.
+// lifetime returns how long a VIP may outlive the agent; 0 is for ever. Without an expiry, the kernel of a frozen
+// machine would keep replying for the VIP.
 //
 // Invariant: a VIP expires only if a successor can be named. Otherwise the kernel and the proxy, which
 // need no agent, are all that visitors have.

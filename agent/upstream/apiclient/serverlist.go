@@ -31,7 +31,8 @@ const (
 	strandedAfter, strandedReminder = 10 * time.Second, time.Minute
 )
 
-// ServerWatch keeps a pool's server list up to date. wire.ParamWatchServers has the protocol.
+// ServerWatch keeps a pool's server list up to date. wire.ParamWatchServers has the protocol. The lists have
+// no version, because a restore would turn a version back.
 type ServerWatch struct {
 	Pool      *upstream.Pool
 	Transport http.RoundTripper

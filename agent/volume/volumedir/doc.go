@@ -10,6 +10,9 @@
 //     began after the last write, however often it was copied since. The copy may still be incomplete.
 //   - The node's [Notes] have the end of the last use, which the cluster may not have learned, and a refusal.
 //
+// A birth time could not replace the seal: it would pass an early archive that was unpacked late, and refuse a disk
+// that was formatted early.
+//
 // [Facts] has the decisions, which are pure. [Dir] reads and writes a directory.
 //
 // The agent judges a directory before each pod starts, and every 10 seconds. It writes the record into the

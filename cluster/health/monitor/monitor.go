@@ -55,7 +55,7 @@ const (
 	maxNodeResponse = 1 << 20
 )
 
-// Cluster is this server's part in the cluster. cluster.Node is one.
+// Cluster is this server's part in the cluster. consensus.Node is one.
 type Cluster interface {
 	ID() string
 	Name() string

@@ -28,7 +28,7 @@ import (
 // tick is how often the loops look for retries and heartbeats that are due.
 const tick = 5 * time.Second
 
-// Node is this server's part in the cluster. cluster.Node is one.
+// Node is this server's part in the cluster. consensus.Node is one.
 type Node interface {
 	loop.Leadership
 	Name() string

@@ -38,7 +38,7 @@ const recordResource = "history.shepherd.internal"
 
 var headKey = fsm.Key{Resource: recordResource, Name: record.HeadName}
 
-// Node is this server's part in the cluster. cluster.Node is one.
+// Node is this server's part in the cluster. consensus.Node is one.
 type Node interface {
 	loop.Leadership
 	ID() string

@@ -46,7 +46,7 @@ const (
 	busyPoll, idlePoll = 100 * time.Millisecond, time.Second
 )
 
-// Source is what this server knows about the agents' reports and heartbeats; cluster.Node is one.
+// Source is what this server knows about the agents' reports and heartbeats; consensus.Node is one.
 type Source interface {
 	ProbeReports() map[string]wire.ProbeReport
 	ProbeReportsChanged() <-chan struct{}

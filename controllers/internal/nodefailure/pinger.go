@@ -21,7 +21,7 @@ const (
 	stallTime = 3 * pingInterval
 )
 
-// Agents are the agents' connections to this server; api.Streams is one.
+// Agents are the agents' connections to this server; apiserver.Streams is one.
 type Agents interface {
 	// Nodes returns the nodes whose agents are connected, sorted.
 	Nodes() []string

@@ -20,7 +20,7 @@ import (
 const countersFile = "counters.1"
 
 // Counters are the statistics of the process. They are in a file that it maps, so the agent reads
-// them without its help, and they outlast a restart of either.
+// them without its help, and they outlast a restart of either. The process needs no port and no HTTP for them.
 type Counters struct {
 	// Requests are indexed by protocol (UDP, TCP), the client's family (IPv4, IPv6), and the
 	// position in CountedTypes. The last position is for all other types.

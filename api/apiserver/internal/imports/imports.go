@@ -45,7 +45,7 @@ const (
 	maxResponse = 4 << 20
 )
 
-// Consensus is a part of api.Consensus.
+// Consensus is a part of apiserver.Consensus.
 type Consensus interface {
 	Leadership() (term uint64, leading bool)
 	Propose(context.Context, fsm.Command) (fsm.Result, error)

@@ -50,7 +50,7 @@ func (s Schedule) scope(view *fsm.View) string {
 	return fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "%q %q %d %d", s.Target, s.Passphrases[0], view.Epoch(), s.Generation)))
 }
 
-// Consensus is the part of cluster.Node that is used.
+// Consensus is the part of consensus.Node that is used.
 type Consensus interface {
 	Leadership() (term uint64, leading bool)
 	LeadershipChanged() <-chan struct{}

@@ -21,7 +21,7 @@ const MaxPool = 3
 // errResigned fails the RPCs of a leader that makes way for another one.
 var errResigned = errors.New("this server has resigned: it has no working link to a majority")
 
-// New returns a transport over a stream layer. Its contract is that of cluster.NewTransport.
+// New returns a transport over a stream layer. Its contract is that of consensus.NewTransport.
 func New(layer raft.StreamLayer, timeout time.Duration, logger hclog.Logger) *Transport {
 	if logger == nil {
 		logger = hclog.NewNullLogger()

@@ -33,7 +33,7 @@ const (
 	sendTimeout = 10 * time.Second
 )
 
-// Cluster is this server's part in the cluster. cluster.Node is one.
+// Cluster is this server's part in the cluster. consensus.Node is one.
 type Cluster interface {
 	Servers() []wire.Server
 	Unheard() []wire.Server

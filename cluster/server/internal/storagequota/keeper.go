@@ -42,7 +42,7 @@ func Handler(id string, memory *atomic.Int64) http.HandlerFunc {
 	}
 }
 
-// Node is this server's part in the cluster. cluster.Node is one.
+// Node is this server's part in the cluster. consensus.Node is one.
 type Node interface {
 	loop.Leadership
 	ID() string
