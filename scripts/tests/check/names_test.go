@@ -19,6 +19,7 @@ import (
 type source struct {
 	in    map[string]map[string]bool // file -> what it declares: "Store", "Store.Apply"
 	files map[string][]string        // the reverse
+	named map[string]bool            // what the files declare, after their package's name: "podsource.Store.Apply"
 	texts map[string]bool            // string constants
 	all   string                     // of the programs: all their constants, one a line
 }
@@ -26,7 +27,7 @@ type source struct {
 // readSource parses every Go file but those that are generated.
 func readSource(t *testing.T, root string) *source {
 	t.Helper()
-	s := &source{in: map[string]map[string]bool{}, files: map[string][]string{}, texts: map[string]bool{}}
+	s := &source{in: map[string]map[string]bool{}, files: map[string][]string{}, named: map[string]bool{}, texts: map[string]bool{}}
 	var all strings.Builder
 	err := filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {
 		switch {
@@ -47,6 +48,7 @@ func readSource(t *testing.T, root string) *source {
 		}
 		s.in[name] = map[string]bool{}
 		declared(f, func(what string) {
+			s.named[strings.TrimSuffix(f.Name.Name, "_test")+"."+what] = true
 			if !s.in[name][what] {
 				s.in[name][what] = true
 				s.files[what] = append(s.files[what], name)
@@ -129,9 +131,8 @@ var (
 	// place is a line of a drawn path: "3  api/apiserver/write.go  Server.serveWrite".
 	place = regexp.MustCompile(`^\W*(?:\d+\s+)?(\S+\.go)\s+([A-Za-z][\w.]*)`)
 	// pair is the same in a sentence: "`write.go`: `Server.serveWrite`".
-	pair   = regexp.MustCompile("`(\\S+\\.go)`: `([\\w.]+)`")
-	name   = regexp.MustCompile(`^[A-Za-z_]\w*(\.[A-Za-z_]\w*)*$`)
-	pkgDot = regexp.MustCompile(`^[a-z]+\.`)
+	pair = regexp.MustCompile("`(\\S+\\.go)`: `([\\w.]+)`")
+	name = regexp.MustCompile(`^[A-Za-z_]\w*(\.[A-Za-z_]\w*)*$`)
 )
 
 // folderReadmes are the README.md files below the top-level one, by their folder.
@@ -175,8 +176,8 @@ func designPages(t *testing.T) map[string]string {
 }
 
 // What a folder's README sets in `code` is there: a file, something declared in
-// Go, a flag, a test, or a text that the programs use. In a drawn path each
-// function is in the file beside it.
+// Go (in the package that it names), a flag, a test, or a text that the programs
+// use. In a drawn path each function is in the file beside it.
 func TestFolderReadmesNameWhatExists(t *testing.T) {
 	root := filepath.Join("..", "..", "..")
 	s := readSource(t, root)
@@ -244,7 +245,48 @@ func (s *source) knows(root, folder, word string) bool {
 	if !name.MatchString(word) {
 		return strings.Contains(s.all, word)
 	}
-	return len(s.files[word]) > 0 || s.texts[word] || s.files[pkgDot.ReplaceAllString(word, "")] != nil
+	return len(s.files[word]) > 0 || s.texts[word] || s.named[word]
+}
+
+// A name that begins with a package is known only in that package.
+func TestANameNeedsItsPackage(t *testing.T) {
+	root := filepath.Join("..", "..", "..")
+	s := readSource(t, root)
+	for pkg, want := range map[string]bool{"consensus": true, "cluster": false, "podsync": false} {
+		for _, declaration := range []string{"Node", "Node.Heartbeat"} {
+			word := pkg + "." + declaration
+			if got := s.knows(root, "agent", word); got != want {
+				t.Errorf("knows(%q) = %t, want %t", word, got, want)
+			}
+		}
+	}
+}
+
+// Each row of scripts/assumptions.md names Go packages and tests that exist.
+func TestAssumptionsNameWhatExists(t *testing.T) {
+	root := filepath.Join("..", "..", "..")
+	text, err := os.ReadFile(filepath.Join(root, "scripts", "assumptions.md"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := readSource(t, root)
+	all := packages(t)
+	rows := regexp.MustCompile("(?m)^\\|([^|]*)\\|.*\\|( `[^|]*)\\|$").FindAllStringSubmatch(string(text), -1)
+	if len(rows) < 20 {
+		t.Fatalf("found %d rows: the test looks at too little", len(rows))
+	}
+	for _, row := range rows {
+		for _, m := range inline.FindAllStringSubmatch(row[1], -1) {
+			if _, exists := all[m[1]]; !exists {
+				t.Errorf("scripts/assumptions.md names `%s`, which is no package", m[1])
+			}
+		}
+		for _, m := range inline.FindAllStringSubmatch(row[2], -1) {
+			if len(s.files[m[1]]) == 0 {
+				t.Errorf("scripts/assumptions.md names `%s`, which is no test", m[1])
+			}
+		}
+	}
 }
 
 // Each package below a folder has its line in the folder's README.
