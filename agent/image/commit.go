@@ -78,7 +78,7 @@ func (s *Store) commit(ctx context.Context, st *staging, sources []source) error
 	// arrival and its name.
 	return s.refs.update(func(t *table) error {
 		for ref := range records {
-			if _, isTaken := t.Refs[ref]; isTaken && isUnasked(ctx) {
+			if _, isTaken := t.Refs[ref]; isTaken && IsUnasked(ctx) {
 				return fmt.Errorf("the node has got an image with the name %s meanwhile", ref)
 			}
 		}

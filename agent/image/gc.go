@@ -50,19 +50,6 @@ func (s *Store) idle(rec record, now time.Time) time.Duration {
 	return now.Sub(lastUsed).Abs()
 }
 
-// SetUses records what a server says about some imports. It ignores any other name.
-func (s *Store) SetUses(uses map[string]imported.Use) error {
-	return s.refs.update(func(t *table) error {
-		for ref, use := range uses {
-			if rec, found := t.Refs[ref]; found && !rec.Pulled {
-				rec.Use = use
-				t.Refs[ref] = rec
-			}
-		}
-		return nil
-	})
-}
-
 func (s *Store) touch(manifest string) {
 	if err := os.Chtimes(s.blobPath(manifest), time.Time{}, time.Now()); err != nil {
 		s.logger.Debug("last use of an image not recorded", "error", err)

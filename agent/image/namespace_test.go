@@ -2,6 +2,7 @@ package image
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"mime/multipart"
@@ -45,6 +46,11 @@ func buildOf(namespace string, c imported.Content) string {
 // receive sends an image without its first layers.
 func receive(t *testing.T, s *Store, namespace string, c imported.Content, without int, builds ...string) error {
 	t.Helper()
+	return receiveWith(t.Context(), t, s, namespace, c, without, builds...)
+}
+
+func receiveWith(ctx context.Context, t *testing.T, s *Store, namespace string, c imported.Content, without int, builds ...string) error {
+	t.Helper()
 	var body bytes.Buffer
 	parts := multipart.NewWriter(&body)
 	var err error
@@ -62,7 +68,7 @@ func receive(t *testing.T, s *Store, namespace string, c imported.Content, witho
 		t.Fatal(err)
 	}
 	delivery := imported.Delivery{Build: buildOf(namespace, c), Access: imported.Access{Builds: builds}}
-	_, err = s.Receive(t.Context(), delivery, multipart.NewReader(&body, parts.Boundary()))
+	_, err = s.Receive(ctx, delivery, multipart.NewReader(&body, parts.Boundary()))
 	return err
 }
 
@@ -251,6 +257,21 @@ func checkUnusedBuildsGiveWay(t *testing.T, s *Store, sized func(name string, me
 		t.Errorf("an image that fits only without one in use: %v", err)
 	}
 	want("after a refusal", "weekly old recent")
+	for ref := range s.confirmed.at { // no server has repeated its word, so a CronJob may name them by now
+		s.confirmed.at[ref] = time.Now().Add(-unusedTrust)
+	}
+	if err := receive(t, s, "team", contentOf(t, sized("new", 1)), 0); !errors.Is(err, ErrQuota) {
+		t.Errorf("an image that fits only without one that was unused long ago: %v", err)
+	}
+	want("after an old word", "weekly old recent")
+	second := contentOf(t, sized("second copy", 1))
+	if err := errors.Join(s.SetUses(uses), receiveWith(Unasked(t.Context()), t, s, "team", second, 0)); err != nil {
+		t.Errorf("a second copy beside unused builds: %v", err)
+	}
+	want("after a second copy", "weekly old recent")
+	if _, err := s.RemoveImports([]string{buildOf("team", second)}); err != nil {
+		t.Fatal(err)
+	}
 	if err := receive(t, s, "team", contentOf(t, sized("new", 1)), 0); err != nil {
 		t.Fatal(err)
 	}

@@ -50,7 +50,7 @@ func (s *Store) newQuota(ctx context.Context, namespace string) (*quota, error) 
 		return nil, err
 	}
 	q := &quota{namespace: namespace}
-	if q.used, err = s.usageOf(ctx, t.buildsOf(namespace, s.unusedBuilds(ctx, t, namespace))); err != nil {
+	if q.used, err = s.usageOf(ctx, t.buildsOf(namespace, s.unusedBuilds(t, namespace))); err != nil {
 		return nil, err
 	}
 	all, err := s.usageOf(ctx, t.buildsOf(namespace, nil))
@@ -109,9 +109,12 @@ func (s *Store) checkQuota(ctx context.Context, t *table, src *source, rec recor
 		}
 		return src.quota.check(total.Add(src.quota.taken).Add(tree.Usage{Bytes: int64(metadata)}))
 	}
-	unused := s.unusedBuilds(ctx, t, src.namespace)
+	unused := s.unusedBuilds(t, src.namespace)
 	if err := checkWithout(unused); err != nil {
 		return err
+	}
+	if IsUnasked(ctx) { // it erases nothing, so the unused builds stay beyond the quota until a user's next import
+		return s.checkExcess(ctx, t, src, unused)
 	}
 	chosen := unused[:sort.Search(len(unused), func(n int) bool { return checkWithout(unused[:n]) == nil })]
 	for i := len(chosen) - 1; i >= 0; i-- { // spare each one that the sum does not need
@@ -126,15 +129,25 @@ func (s *Store) checkQuota(ctx context.Context, t *table, src *source, rec recor
 	return nil
 }
 
-// unusedBuilds returns those of a namespace that may give way. The one that ran longest ago is first.
-func (s *Store) unusedBuilds(ctx context.Context, t *table, namespace string) []string {
-	if isUnasked(ctx) {
-		return nil
+// checkExcess refuses a second copy if the unused builds alone exceed the quota. So a namespace has at most twice its quota.
+func (s *Store) checkExcess(ctx context.Context, t *table, src *source, unused []string) error {
+	var builds []record
+	for _, ref := range unused {
+		builds = append(builds, t.Refs[ref])
 	}
+	total, err := s.usageOf(ctx, builds)
+	if err != nil {
+		return err
+	}
+	return src.quota.check(total)
+}
+
+// unusedBuilds returns those of a namespace that may give way. The one that ran longest ago is first.
+func (s *Store) unusedBuilds(t *table, namespace string) []string {
 	now := time.Now()
 	idle := map[string]time.Duration{}
 	for ref, rec := range t.Refs {
-		if isOwnedBy(ref, namespace) && rec.Use == imported.Unused {
+		if isOwnedBy(ref, namespace) && rec.Use == imported.Unused && s.confirmed.isRecent(ref) {
 			idle[ref] = s.idle(rec, now)
 		}
 	}

@@ -68,6 +68,7 @@ type Store struct {
 	gc         keyedMutex            // one collection at a time
 	sizes      map[string]tree.Usage // of unused layers and downloads, by name; guarded by gc
 	quotaSizes sync.Map              // the tree.Usage of each layer that counts for a quota, by diff ID
+	confirmed  confirmations
 }
 
 // Open opens the store in dir with the default settings.

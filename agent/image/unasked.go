@@ -14,13 +14,14 @@ type unaskedKey struct{}
 // its headroom, and fails if the name is taken.
 func Unasked(ctx context.Context) context.Context { return context.WithValue(ctx, unaskedKey{}, true) }
 
-func isUnasked(ctx context.Context) bool { return ctx.Value(unaskedKey{}) != nil }
+// IsUnasked reports whether ctx comes from Unasked.
+func IsUnasked(ctx context.Context) bool { return ctx.Value(unaskedKey{}) != nil }
 
 // sparingOwner keeps the requests of an Unasked image from the owner of the disk, who would erase kept data for them.
 type sparingOwner struct{ disks.Owner }
 
 func (o sparingOwner) Ask(ctx context.Context, dir string, r diskspace.Request) error {
-	if !isUnasked(ctx) {
+	if !IsUnasked(ctx) {
 		return o.Owner.Ask(ctx, dir, r)
 	}
 	space, err := disks.Measure(dir)

@@ -1,12 +1,13 @@
 package imagepull
 
 import (
+	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
-	"sync"
 	"sync/atomic"
 
 	"github.com/shepherd-project/shepherd/agent/host/loop"
@@ -31,7 +32,7 @@ type ImporterConfig struct {
 type Importer struct {
 	cfg       ImporterConfig
 	inFlight  atomic.Int32
-	receiving sync.Map // has the namespaces with an import in flight
+	receiving receiving
 }
 
 // NewImporter returns an Importer.
@@ -106,15 +107,19 @@ func (i *Importer) serveBuild(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	// One at a time, because each may use all that is left of the quota.
 	namespace, _ := wire.ImageOwner(delivery.Build)
-	if _, busy := i.receiving.LoadOrStore(namespace, true); busy {
+	ctx, end := i.receiving.begin(r.Context(), namespace)
+	if end == nil {
 		http.Error(w, "the node is receiving another image of this namespace", http.StatusTooManyRequests)
 		return
 	}
 	img, err := func() (*image.Image, error) {
-		defer i.receiving.Delete(namespace)
-		return i.cfg.Store.Receive(r.Context(), delivery, parts)
+		defer end()
+		img, err := i.cfg.Store.Receive(ctx, delivery, parts)
+		if err != nil {
+			err = cmp.Or(context.Cause(ctx), err)
+		}
+		return img, err
 	}()
 	if err != nil {
 		i.refuse(w, err)

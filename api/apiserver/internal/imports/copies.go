@@ -62,7 +62,9 @@ func (c *collector) keepCopies(ctx context.Context, view *fsm.View, all []import
 	}
 	changed := planUses(demands, st)
 	err = eachNode(ctx, st.nodes, func(node string) error {
-		c.tellUses(ctx, node, changed[node])
+		if err := c.tellUses(ctx, node, changed[node]); err != nil { // the next pass repeats it
+			c.Logger.Debug("a node has not learned which imports are in use", "node", node, "error", err)
+		}
 		return nil
 	})
 	failures := map[string]failure{}
@@ -144,8 +146,8 @@ func (c *collector) demandsOf(view *fsm.View, all []imported.Import) (map[string
 	return demands, nil
 }
 
-// planUses returns the uses that must change, by node and name. Copies that are kept already come first, so
-// that none is released unless two others were kept before.
+// planUses returns the uses that must change, by node and name, and all that are Unused, because a node trusts that
+// only for minutes. Copies that are kept already come first, so that none is released unless two others were kept before.
 func planUses(demands map[string]demand, st stock) map[string]map[string]imported.Use {
 	changed := map[string]map[string]imported.Use{}
 	for name, copies := range st.copies {
@@ -154,6 +156,9 @@ func planUses(demands map[string]demand, st stock) map[string]map[string]importe
 		isNotKept := func(h holding) bool { return !isKept(h) }
 		kept := map[string]int{} // by architecture and manifest: a node may have another build under an administrator's tag
 		for _, h := range slices.Concat(slices.DeleteFunc(slices.Clone(copies), isNotKept), slices.DeleteFunc(slices.Clone(copies), isKept)) {
+			if !h.storesUses() {
+				continue
+			}
 			use := imported.Spare
 			switch {
 			case !isRecorded:
@@ -163,7 +168,7 @@ func planUses(demands map[string]demand, st stock) map[string]map[string]importe
 				use = imported.Kept
 				kept[h.architecture()+h.Digest]++
 			}
-			if use == h.Use {
+			if use == h.Use && use != imported.Unused {
 				continue
 			}
 			if changed[h.node.Name] == nil {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -12,6 +13,7 @@ import (
 )
 
 // stockOf takes NODE:ARCHITECTURE for a node without the image, and then :DIGEST and :USE for one with it.
+// The node "old" has an agent of v0.11.0.
 func stockOf(name, nodes string) stock {
 	st := stock{copies: map[string][]holding{}}
 	for text := range strings.FieldsSeq(nodes) {
@@ -21,6 +23,9 @@ func stockOf(name, nodes string) stock {
 		st.nodes = append(st.nodes, node)
 		if fields[2] != "" {
 			held := imported.Held{ID: imported.ID{Name: name, Digest: digest(fields[2])}, Use: imported.Use(fields[3])}
+			if node.Name != "old" {
+				held.Idle = time.Second
+			}
 			st.copies[name] = append(st.copies[name], holding{held, node})
 		}
 	}
@@ -61,11 +66,19 @@ func TestTwoCopiesOfEachArchitectureAreKept(t *testing.T) {
 	for nodes, want := range map[string]string{
 		"a:amd64:1 b:amd64:1 c:amd64:1":                  "map[a:map[web:1:kept] b:map[web:1:kept]]",
 		"a:amd64:1:unused b:amd64:1:kept c:amd64:1:kept": "map[a:map[web:1:]]",
+		"old:amd64:1 b:amd64:1 c:amd64:1":                "map[b:map[web:1:kept] c:map[web:1:kept]]",
 		"a:amd64:1:kept b:amd64:1:kept c:arm64:2":        "map[c:map[web:1:kept]]",
 		"a:amd64:1:kept b:amd64:1:kept c:amd64:1:kept":   "map[c:map[web:1:]]",
 	} {
 		if got := fmt.Sprint(planUses(demands, stockOf("web:1", nodes))); got != want {
 			t.Errorf("%s: %s, want %s", nodes, got, want)
 		}
+	}
+}
+
+func TestUnusedIsRepeated(t *testing.T) {
+	const want = "map[a:map[web:1:unused]]"
+	if got := fmt.Sprint(planUses(map[string]demand{"web:1": {}}, stockOf("web:1", "a:amd64:1:unused"))); got != want {
+		t.Errorf("%s, want %s", got, want)
 	}
 }

@@ -50,15 +50,14 @@ func (s *Service) refreshUses(ctx context.Context, node string, catalog imported
 	changed := map[string]imported.Use{}
 	for _, held := range list {
 		switch {
-		case !slices.Contains(builds, held.Name):
+		case !slices.Contains(builds, held.Name), !(holding{Held: held}).storesUses():
 		case needed[held.Name] && held.Use == imported.Unused:
 			changed[held.Name] = imported.Spare
-		case !needed[held.Name] && held.Use != imported.Unused:
+		case !needed[held.Name]:
 			changed[held.Name] = imported.Unused
 		}
 	}
-	s.tellUses(ctx, node, changed)
-	return nil
+	return s.tellUses(ctx, node, changed)
 }
 
 // unusedItems returns the items that may give way in a full catalog.

@@ -22,6 +22,9 @@ type holding struct {
 
 func (h holding) architecture() string { return h.node.Status.NodeInfo.Architecture }
 
+// storesUses is false for an agent of v0.11.0.
+func (h holding) storesUses() bool { return h.Idle > 0 || h.Use != imported.Spare }
+
 // stock is the imports on the nodes that have responded.
 type stock struct {
 	nodes []*corev1.Node
@@ -81,11 +84,9 @@ func (st stock) idle(item imported.Item, now time.Time) time.Duration {
 }
 
 // tellUses gives a node the uses of some of its imports. An agent of v0.11.0 refuses that.
-func (s *Service) tellUses(ctx context.Context, node string, changed map[string]imported.Use) {
-	if len(changed) == 0 {
-		return
+func (s *Service) tellUses(ctx context.Context, node string, uses map[string]imported.Use) error {
+	if len(uses) == 0 {
+		return nil
 	}
-	if err := s.ask(ctx, http.MethodPost, url.URL{Host: node, Path: imported.PathUses}, changed, &struct{}{}); err != nil {
-		s.Logger.Debug("a node has not learned which imports are in use", "node", node, "error", err)
-	}
+	return s.ask(ctx, http.MethodPost, url.URL{Host: node, Path: imported.PathUses}, uses, &struct{}{})
 }
