@@ -39,7 +39,7 @@ func (s *Server) exportImage(w http.ResponseWriter, r *http.Request, info reques
 		from := imports.Source{Node: info.Query.Get(wire.ImageParamNode), Architecture: info.Query.Get(imported.ParamArchitecture)}
 		id, blobs, err = s.namespaceImages.Export(ctx, view, info.Name, image, from)
 	} else {
-		id, blobs, err = s.namespaceImages.ExportFrom(ctx, info.Name, image)
+		id, blobs, err = s.namespaceImages.ExportFrom(ctx, info.Name, image, info.Query.Has(imported.ParamCurrent))
 	}
 	if err != nil {
 		return err

@@ -8,6 +8,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -88,17 +89,24 @@ func (s *imageScope) export(cmd *cobra.Command, name string) (export imagesend.E
 		return s.api.ExportIn(ctx, s.namespace, name, "")
 	}
 	nodes, err := s.targets.nodes(ctx, s.api.Config)
+	if err != nil {
+		return export, err
+	}
+	var failures []error
 	for _, node := range nodes {
 		if s.namespace != "" {
 			export, err = s.api.ExportIn(ctx, s.namespace, name, node)
 		} else {
-			export, err = s.api.ExportOn(ctx, node, name)
+			export, err = s.api.ExportOn(ctx, node, name, len(nodes) > 1)
 		}
 		if err == nil {
-			break
+			return export, nil
+		}
+		if !slices.ContainsFunc(failures, func(earlier error) bool { return earlier.Error() == err.Error() }) {
+			failures = append(failures, err)
 		}
 	}
-	return export, err
+	return export, errors.Join(failures...)
 }
 
 // taggedName gives a name by digest a tag, because the archive's format has only tags.

@@ -11,10 +11,11 @@ import (
 // wire.ImageParamName, and responds with the input of Pack. HeaderExported has the JSON of the image's ID.
 //
 // In a namespace, wire.ImageParamNode or ParamArchitecture choose among the nodes that have the image. The status
-// is 409 if none is left.
+// is 409 if none is left. On a node, ParamCurrent refuses with 409 a build that is not the last import of its name.
 const (
 	StepExport        = "export"
 	ParamArchitecture = "architecture"
+	ParamCurrent      = "current"
 	HeaderExported    = "Shepherd-Image"
 )
 

@@ -40,7 +40,7 @@ func TestPromoteExportAndCopyImports(t *testing.T) {
 	}
 	digest := regexp.MustCompile(`sha256:\w+`).FindString(ci.exits(0, "image list -n tested -o wide"))
 	ci.exits(1, "image import -n live --from tested/job:1", "namespaces/images")
-	ci.exits(1, "image export -n tested job@"+digest+" "+dir+"/stolen.tar", "namespaces/images")
+	ci.exits(1, "image export -n tested job@"+digest+" "+dir+"/stolen.tar", "namespaces/images", "who may import there")
 	ci.exits(1, "image export -n live cluster.local/tested/job@"+digest+" "+dir+"/stolen.tar", "has no image")
 	admin.exits(0, "access revoke promoter -n tested")
 	admin.exits(0, "access grant promoter --role edit -n tested")

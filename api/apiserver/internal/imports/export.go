@@ -6,9 +6,11 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shepherd-project/shepherd/api/resource/importlist"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/api/wire/imported"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -44,17 +46,27 @@ func (s *Service) Export(ctx context.Context, view *fsm.View, namespace, image s
 	return imported.ID{}, nil, err
 }
 
-// ExportFrom is imported.StepExport on a node.
-func (s *Service) ExportFrom(ctx context.Context, node, image string) (imported.ID, io.ReadCloser, error) {
+// ExportFrom is imported.StepExport on a node. current is imported.ParamCurrent.
+func (s *Service) ExportFrom(ctx context.Context, node, image string, current bool) (imported.ID, io.ReadCloser, error) {
 	list, err := s.Held(ctx, node)
 	if err != nil {
 		return imported.ID{}, nil, err
 	}
+	recorded, err := importlist.OfAdministrators(s.Store.View())
+	if err != nil {
+		return imported.ID{}, nil, err
+	}
 	for _, held := range list {
-		if wire.ShortImageName(held.Name) == wire.ShortImageName(image) {
-			blobs, err := s.openBlobs(ctx, node, held.ID)
-			return held.ID, blobs, err
+		if wire.ShortImageName(held.Name) != wire.ShortImageName(image) {
+			continue
 		}
+		hasName := func(i imported.Import) bool { return i.Stored() == held.Name }
+		if at := slices.IndexFunc(recorded, hasName); current && at >= 0 && !recorded[at].Is(held.ID) {
+			const text = "node %s has another build of %.300s than the last import; to export that build, give only `--nodes %[1]s`"
+			return imported.ID{}, nil, conflict(text, node, image)
+		}
+		blobs, err := s.openBlobs(ctx, node, held.ID)
+		return held.ID, blobs, err
 	}
 	const text = "node %s has no import of %.300s: see `sheepctl image list --all-nodes`"
 	return imported.ID{}, nil, refusal(http.StatusNotFound, metav1.StatusReasonNotFound, text, node, image)

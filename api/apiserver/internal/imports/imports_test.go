@@ -2,6 +2,7 @@ package imports
 
 import (
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"context"
 	"encoding/base64"
@@ -10,6 +11,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"math"
 	"net/http"
 	"slices"
 	"strings"
@@ -28,6 +30,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/resource/importlist"
 	"github.com/shepherd-project/shepherd/api/volume/volumebackup"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/api/wire/imported"
@@ -91,7 +94,7 @@ func (l *lab) agent(r *http.Request) (*http.Response, error) {
 	} else {
 		var held []imported.Held
 		for _, name := range l.onNode {
-			held = append(held, imported.Held{ID: imported.ID{Name: name}, Use: l.uses[name], Idle: l.idle[name]})
+			held = append(held, imported.Held{ID: imported.ID{Name: name}, Use: l.uses[name], Idle: cmp.Or(l.idle[name], math.MaxInt64)})
 		}
 		response = held
 	}
@@ -280,6 +283,42 @@ func TestCustomObjectNamesAnImageInSeveralFields(t *testing.T) {
 			t.Errorf("%s names the tags %q, want %q", spec, got, want)
 		}
 	}
+}
+
+func TestCustomObjectsWithoutANamespaceCountAsUses(t *testing.T) {
+	l := newLab(t)
+	l.must(errors.Join(l.release("v1", "1", false), l.release("v2", "2", false)))
+	for name, c := range map[string]struct{ namespace, tag string }{"templates.ci.test": {"", "v1"}, "runs.ci.test": {"blog", "v2"}} {
+		definition := fsm.Key{Resource: "customresourcedefinitions.apiextensions.k8s.io", Name: name}
+		l.apply(fsm.Op{Verb: fsm.Create, Key: definition, UID: name, Data: []byte("{}")})
+		obj := &resource.Custom{ObjectMeta: metav1.ObjectMeta{Namespace: c.namespace, Name: "weekly"}}
+		obj.APIVersion, obj.Kind = "ci.test/v1", "Template"
+		obj.Content = map[string]any{"spec": map[string]any{"image": web + ":" + c.tag}}
+		data, err := resource.Encode(obj)
+		l.must(err)
+		l.apply(fsm.Op{Verb: fsm.Create, Key: fsm.Key{Resource: name, Namespace: c.namespace, Name: "weekly"}, UID: c.tag, Data: data})
+	}
+	used, err := usesIn(l.Decoder, l.Store.View(), "shop", l.savedCatalog().Catalog)
+	l.must(err)
+	if got, want := fmt.Sprint(used), "map["+web+":v1:[one of templates.ci.test]]"; got != want {
+		t.Errorf("the uses are %s, want %s", got, want)
+	}
+}
+
+func TestExportOfTheCurrentBuildSkipsAnOutdatedNode(t *testing.T) {
+	l := newLab(t)
+	l.onNode = []string{"docker.io/library/web:1"}
+	record := metav1.ObjectMeta{Namespace: importlist.RecordKey.Namespace, Name: importlist.RecordKey.Name, UID: "record"}
+	export := func(current bool) error {
+		_, _, err := l.ExportFrom(t.Context(), "n", "web:1", current)
+		return err
+	}
+	l.must(export(true)) // an import on the node itself is in no record
+	l.put(&corev1.ConfigMap{ObjectMeta: record, Data: map[string]string{wire.ImportRecordKey: l.onNode[0] + "@" + digest("2")}})
+	if err := export(true); !apierrors.IsConflict(err) {
+		t.Errorf("a node that has missed the last import: %v", err)
+	}
+	l.must(export(false))
 }
 
 func TestCollectionKeepsWhatIsNamed(t *testing.T) {

@@ -45,7 +45,7 @@ type namesInObject struct {
 }
 
 // run reads the workloads, their kept revisions, the ConfigMaps, the Secrets and the custom objects of a namespace,
-// or of the cluster for "".
+// or of the cluster for "". Custom objects that have no namespace count for every namespace.
 func (s *search) run(d *resource.Decoder, view *fsm.View, namespace string, items []imported.Item) (uses, error) {
 	wanted := map[string][]imported.Name{}
 	for _, item := range items {
@@ -67,7 +67,11 @@ func (s *search) run(d *resource.Decoder, view *fsm.View, namespace string, item
 		kinds[definition.Key.Name] = definition.Key.Name
 	}
 	for name, kind := range kinds {
-		for o := range view.List(name, namespace) {
+		scope := namespace
+		if isClusterScoped(view, name) {
+			scope = ""
+		}
+		for o := range view.List(name, scope) {
 			found := cache[o.Key]
 			if found.revision != o.Modified {
 				names, err := s.namesIn(d, o)
@@ -80,6 +84,8 @@ func (s *search) run(d *resource.Decoder, view *fsm.View, namespace string, item
 			user := kind + "/" + o.Key.Name
 			if name == "secrets" && !isHelmRelease(o.Key) { // whoever lists the images may not list the Secrets
 				user = "a secret"
+			} else if scope != namespace {
+				user = "one of " + kind
 			}
 			for _, image := range found.names {
 				u[image] = append(u[image], user)
@@ -87,6 +93,14 @@ func (s *search) run(d *resource.Decoder, view *fsm.View, namespace string, item
 		}
 	}
 	return u, nil
+}
+
+// isClusterScoped is false for a resource without objects.
+func isClusterScoped(view *fsm.View, resource string) bool {
+	for o := range view.List(resource, "") {
+		return o.Key.Namespace == ""
+	}
+	return false
 }
 
 func (s *search) namesIn(d *resource.Decoder, o *fsm.Object) (names []imported.Name, err error) {

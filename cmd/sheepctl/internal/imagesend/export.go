@@ -28,16 +28,23 @@ func (u *Upload) ExportIn(ctx context.Context, namespace, image, node string) (E
 	return u.export(ctx, namespacePath(namespace), url.Values{wire.ImageParamName: {image}, wire.ImageParamNode: {node}})
 }
 
-// ExportOn opens an import of a node.
-func (u *Upload) ExportOn(ctx context.Context, node, image string) (Export, error) {
-	return u.export(ctx, nodePath(node), url.Values{wire.ImageParamName: {image}})
+// ExportOn opens an import of a node. current is imported.ParamCurrent.
+func (u *Upload) ExportOn(ctx context.Context, node, image string, current bool) (Export, error) {
+	query := url.Values{wire.ImageParamName: {image}}
+	if current {
+		query.Set(imported.ParamCurrent, "true")
+	}
+	return u.export(ctx, nodePath(node), query)
 }
 
 func (u *Upload) export(ctx context.Context, path string, query url.Values) (e Export, err error) {
 	query.Set(imported.ParamStep, imported.StepExport)
 	err = u.request(ctx, "server", call{method: http.MethodPost, path: path, query: query}, &e)
-	if codeOf(err) == http.StatusBadRequest { // a server of v0.11.0 takes it for an import
+	switch codeOf(err) {
+	case http.StatusBadRequest: // a server of v0.11.0 takes it for an import
 		err = fmt.Errorf("%w. %s", err, support.UnknownPath)
+	case http.StatusForbidden:
+		err = fmt.Errorf("%w. Only a user who may import there may read an image's content; ask an administrator for that role", err)
 	}
 	return e, err
 }
