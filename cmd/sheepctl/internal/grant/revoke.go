@@ -25,6 +25,7 @@ func (m *Manager) Revoke(ctx context.Context, name string) error {
 
 // RevokeIn takes a grant's role in one namespace, and returns the grant with its other roles. With the last role it
 // revokes the grant, and returns nil: otherwise a later role would bring its kubeconfigs back to life.
+// The holder may have given herself further roles in that namespace, so those do not keep the grant.
 func (m *Manager) RevokeIn(ctx context.Context, name, namespace string) (*Grant, error) {
 	binding, err := m.find(ctx, name)
 	if err != nil {
@@ -45,7 +46,7 @@ func (m *Manager) RevokeIn(ctx context.Context, name, namespace string) (*Grant,
 	if i := slices.Index(grant.Roles, Role{Name: local.RoleRef.Name, Namespace: namespace}); i >= 0 {
 		grant.Roles = slices.Delete(grant.Roles, i, i+1)
 	}
-	if len(grant.Roles) == 0 {
+	if !slices.ContainsFunc(grant.Roles, func(r Role) bool { return r.Namespace != namespace }) {
 		return nil, m.remove(ctx, binding)
 	}
 	if len(local.Finalizers) > 0 || local.DeletionTimestamp != nil { // a tenant's finalizer must not keep the role in force
@@ -54,7 +55,15 @@ func (m *Manager) RevokeIn(ctx context.Context, name, namespace string) (*Grant,
 			return nil, err
 		}
 	}
-	return grant, ignoreNotFound(bindings.Delete(ctx, local.Name, *metav1.NewPreconditionDeleteOptions(string(local.UID))))
+	if err := bindings.Delete(ctx, local.Name, *metav1.NewPreconditionDeleteOptions(string(local.UID))); ignoreNotFound(err) != nil {
+		return nil, err
+	}
+	if i := slices.IndexFunc(grant.Roles, func(r Role) bool { return r.Namespace == namespace }); i >= 0 {
+		return nil, fmt.Errorf("the granted role is revoked, but another RoleBinding still gives %s the role %s in namespace %s. "+
+			"Delete that binding, which `sheepctl get rolebindings -n %[3]s -o wide` shows, or run `sheepctl access revoke %[1]s`",
+			grant.Name, grant.Roles[i].Name, namespace)
+	}
+	return grant, nil
 }
 
 // find takes the name of a grant, or of its user.
