@@ -215,13 +215,13 @@ func TestEditsHaveTheirUsersAndNoValues(t *testing.T) {
 		m.send(t, "bob", http.MethodPut, secret)
 		secret.Data["password"] = []byte("renewed")
 		m.send(t, "system:serviceaccount:shop:operator", http.MethodPut, secret)
-		binding := &rbacv1.RoleBinding{ObjectMeta: metaOf("shop", "team")}
+		binding := &rbacv1.RoleBinding{ObjectMeta: metaOf("shop", "team"), RoleRef: rbacv1.RoleRef{Name: "view"}}
 		m.send(t, "ann", http.MethodPost, binding)
 		binding.Subjects = []rbacv1.Subject{{Kind: rbacv1.UserKind, Name: "friend"}}
 		m.send(t, "cy", http.MethodPut, binding)
 		m.send(t, "ann", http.MethodDelete, binding)
 		m.wantEvents(t, tenant("shop"), history.Edit, "secret/shop/login: it was edited; by bob",
-			"rolebinding/shop/team: it was created; by ann", "rolebinding/shop/team: it was edited; by cy")
+			"rolebinding/shop/team: it was created with the role view; by ann", "rolebinding/shop/team: it was edited; by cy")
 		m.wantEvents(t, tenant("shop"), history.Deletion, "rolebinding/shop/team: it was deleted; by ann")
 		m.wantEvents(t, tenant("blog"), history.Edit)
 	})

@@ -52,7 +52,11 @@ func (c change) editNote() (*history.Event, error) {
 	e := c.blankNote(history.Edit, id, path.Join(editedKinds[key.Resource], key.Namespace, key.Name))
 	e.Resource, e.Namespace, e.Name = key.Resource, key.Namespace, key.Name
 	if stored == nil {
-		e.Message = "it was created"
+		role, err := roleOf(c.written())
+		if err != nil {
+			return nil, err
+		}
+		e.Message = record.Line("it was created with the role " + role)
 		return &e, nil
 	}
 	before, beforeErr := fieldsOf(stored)
@@ -72,6 +76,18 @@ func (c change) editNote() (*history.Event, error) {
 	slices.Sort(changed)
 	e.Message, e.Detail = "it was edited", record.Line(strings.Join(slices.Compact(changed), ", "))
 	return &e, nil
+}
+
+// roleOf returns the name of the role that a binding of either kind gives.
+func roleOf(binding *fsm.Object) (string, error) {
+	obj, err := resource.Decode(binding)
+	switch obj := obj.(type) {
+	case *rbacv1.RoleBinding:
+		return obj.RoleRef.Name, err
+	case *rbacv1.ClusterRoleBinding:
+		return obj.RoleRef.Name, err
+	}
+	return "", err
 }
 
 // fieldsOf returns what matters of one of the editedKinds, by path.
