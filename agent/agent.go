@@ -326,7 +326,9 @@ func (a *Agent) Run(stopCh <-chan struct{}) (err error) {
 		case <-stopped:
 		}
 	}()
-	defer func() { err = errors.Join(err, a.finishShutdown(), a.runtime.Close(), a.dns.Close()) }()
+	defer func() {
+		err = errors.Join(err, a.finishShutdown(), a.runtime.Close(), a.dns.Close(), a.network.Close())
+	}()
 	defer a.transport.CloseIdleConnections()
 	defer a.heartbeatTransport.CloseIdleConnections()
 	defer a.watchServers(ctx)() // first, because all that follows needs a server

@@ -19,10 +19,8 @@ import (
 // restart gives node a another agent.
 func (p *pair) restart(t *testing.T, s Services) {
 	t.Helper()
-	if p.a.v4.table != nil {
-		if err := p.a.v4.table.Close(); err != nil {
-			t.Fatal(err)
-		}
+	if err := p.a.Close(); err != nil {
+		t.Fatal(err)
 	}
 	next := reopen(t, p.a.cfg.RunDir, "a", p.nsA)
 	t.Cleanup(func() {

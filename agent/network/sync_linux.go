@@ -208,6 +208,19 @@ func (s *stack) syncConntrack() error {
 	return nil
 }
 
+// Close gives up the ownership of the nftables tables, whose rules stay. An exit alone would not do that while one of
+// the process's threads waits for a frozen file system, and the next agent could then write no rule.
+func (m *Manager) Close() (errs error) {
+	m.tableMu.Lock()
+	defer m.tableMu.Unlock()
+	for _, s := range m.stacks() {
+		if s.table != nil {
+			errs = errors.Join(errs, s.table.Close())
+		}
+	}
+	return errs
+}
+
 // writer is created lazily, because tests set the node's namespace after New.
 func (s *stack) writer() *nft.Writer {
 	if s.table == nil && s.family == nft.IPv4 {

@@ -145,3 +145,35 @@ func TestHungShare(t *testing.T) {
 		t.Errorf("the share's pod has not kept running: %+v", status)
 	}
 }
+
+// TestFrozenShare freezes a file system under two new pods. A thread that waits for it outlives the agent's exit.
+//
+//gate:release outages
+func TestFrozenShare(t *testing.T) {
+	testenv.Long(t)
+	testenv.Program(t, "mkfs.ext4")
+	testenv.Program(t, "fsfreeze")
+	testenv.Program(t, "nft")
+	c := ownCluster(t, 1)
+	w, p := c.workers[0], c.sheepctl(t)
+	disk, nas := filepath.Join(c.dir, "disk"), filepath.Join(c.dir, "nas")
+	noError(t, errors.Join(os.Mkdir(nas, 0o755), exec.Command("mkfs.ext4", "-q", disk, "16M").Run()))
+	noError(t, w.Run(exec.Command("mount", "-o", "loop", disk, nas)))
+	noError(t, w.Run(exec.Command("fsfreeze", "-f", nas)))
+	thaw := sync.OnceFunc(func() { noError(t, w.Run(exec.Command("fsfreeze", "-u", nas))) })
+	t.Cleanup(thaw)
+	p.apply(t, sharePod("new", nas+"/new")+strings.Replace(sharePod("sub", nas), "mountPath:", "subPath: sub, mountPath:", 1))
+	for _, pod := range []string{"new", "sub"} {
+		c.awaitOutput(t, p, "get events --field-selector=reason=FailedMount,involvedObject.name="+pod, nas)
+	}
+
+	// The process cannot end yet. The next agent must be able to write the packet filter all the same.
+	noError(t, w.Daemon.Signal(syscall.SIGTERM))
+	testenv.Until(t, "the agent has given up its table", func() bool {
+		return w.Run(exec.Command("nft", "add", "chain", "ip", "shepherd", "foreign")) == nil
+	})
+	thaw()
+	_, err := w.Daemon.ExitCode(time.Minute)
+	noError(t, errors.Join(err, w.Daemon.Start()))
+	p.run(t, "wait", "--for=condition=Ready", "pod/new", "pod/sub", "--timeout=300s")
+}
