@@ -102,10 +102,14 @@ func (m *Manager) mount(pod *corev1.Pod, c *corev1.Container, i int, expand func
 	if isFromObjects(v) {
 		return out, pinObjectSubPath(volume, sub, out, fsGroup(pod))
 	}
-	return out, m.patiently(target, remoteLimit, func() error {
+	err := m.patiently(target, remoteLimit, func() error {
 		fsprobe.Await(volume, fsprobe.Stat)
 		return pinSubPath(volume, sub, out, writable)
 	})
+	if errors.Is(err, ErrUnresponsive) {
+		err = unresponsive(volume)
+	}
+	return out, err
 }
 
 func findVolume(pod *corev1.Pod, name string) *corev1.Volume {

@@ -32,9 +32,13 @@ func onShare[T any](ctx context.Context, m *Manager, path string, call func() (T
 		return call()
 	})
 	if err != nil && ctx.Err() == nil && !returned.Load() {
-		err = fmt.Errorf("%s: %w: check its mount on the node, and its server", path, ErrUnresponsive)
+		err = unresponsive(path)
 	}
 	return value, err
+}
+
+func unresponsive(path string) error {
+	return fmt.Errorf("%s: %w: check its mount on the node, and its server", path, ErrUnresponsive)
 }
 
 // Stat is os.Stat for a path that may be on a share.

@@ -16,6 +16,8 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/podspec"
 	"github.com/shepherd-project/shepherd/agent/runtime"
 	"github.com/shepherd-project/shepherd/agent/runtime/apparmor"
+	"github.com/shepherd-project/shepherd/agent/volume"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/api/wire/imported"
 )
 
@@ -123,6 +125,11 @@ func (w *worker) startContainer(ctx context.Context, pod *corev1.Pod, s podplan.
 	if err != nil {
 		if ctx.Err() != nil {
 			return time.Millisecond
+		}
+		if errors.Is(err, volume.ErrUnresponsive) {
+			w.cfg.Events.PodWarning(pod, "", "FailedMount", wire.CauseVolume, "Failed to mount volumes: %v", err)
+			c.waiting, c.waitMessage = "ContainerCreating", err.Error()
+			return configRetry
 		}
 		reason := "CreateContainerConfigError"
 		if errors.As(err, new(profileError)) || errors.Is(err, podspec.ErrNoCommand) {
