@@ -127,6 +127,8 @@ func TestJournalHasNodesLabelsOfPodsAndClaims(t *testing.T) {
 		f.put(claim)
 		node.Spec.Taints = []corev1.Taint{{Key: corev1.TaintNodeUnreachable}}
 		pod.Status.Phase = corev1.PodRunning
+		pod.Spec.NodeName = "n"
+		pod.Labels = map[string]string{corev1.LabelTopologyZone: "a"}
 		f.put(node)
 		f.put(pod)
 		if got := f.changes(findings.NodeChanges) + f.changes("ns"); got != "" {
@@ -134,7 +136,7 @@ func TestJournalHasNodesLabelsOfPodsAndClaims(t *testing.T) {
 		}
 
 		node.Labels, node.Spec.Taints = nil, []corev1.Taint{{Key: "spare"}}
-		pod.Labels = map[string]string{"app": "other"}
+		pod.Labels["app"] = "other"
 		pod.ManagedFields = []metav1.ManagedFieldsEntry{{Manager: "kubectl-label", Time: new(metav1.Now())}}
 		f.put(node)
 		f.put(pod)

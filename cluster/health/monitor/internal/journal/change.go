@@ -120,7 +120,7 @@ func changeOf(e fsm.Event) (*findings.Lead, error) {
 		change.Action, change.By = findings.Created, managerOf(nil, now.GetManagedFields())
 	default:
 		before, err := decode(e.Prev)
-		if err != nil {
+		if err != nil || isBinding(before, now) {
 			return nil, err
 		}
 		change.Before = checksumsOf(before)
@@ -131,6 +131,12 @@ func changeOf(e fsm.Event) (*findings.Lead, error) {
 	}
 	change.After = checksumsOf(now)
 	return change, nil
+}
+
+// isBinding reports whether a pod has got its node, and with it that node's topology labels.
+func isBinding(before, now object) bool {
+	old, isPod := before.(*corev1.Pod)
+	return isPod && old.Spec.NodeName != now.(*corev1.Pod).Spec.NodeName
 }
 
 // checksumsOf is nil unless pods can read the object into variables.
