@@ -9,6 +9,7 @@ import (
 
 	routes "github.com/shepherd-project/shepherd/api/ingress"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/lentports"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/plantest"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
@@ -98,5 +99,31 @@ func TestOnlyTheIngressServiceGetsTheClusterVIP(t *testing.T) {
 		f.wantAddresses(i, "192.0.2.100")
 		f.useVIP("192.0.2.50:9876")
 		f.wantAddresses(i, "192.0.2.50")
+	})
+}
+
+func TestGatewayOnALentPortIsNotAccepted(t *testing.T) {
+	inCluster(t, 1, func(t *testing.T, f *fixture) {
+		f.upgrade(0, serving)
+		f.useVIP("192.0.2.50:9876")
+		f.installGatewayAPI()
+		plantest.Edit(f.Cluster, plantest.Read(f.Cluster, plantest.Namespace("other")), func(ns *corev1.Namespace) {
+			ns.Annotations = map[string]string{lentports.Annotation: "8080"}
+		})
+		mail := plantest.Service("mail", intstr.FromInt32(8080))
+		mail.Namespace = "other"
+		mail.Spec.Type = corev1.ServiceTypeLoadBalancer
+		mail.Spec.Ports[0].Port = 8080
+		mail = plantest.Create(f.Cluster, mail)
+		f.settle()
+		if !lentports.Borrows(plantest.Read(f.Cluster, mail)) {
+			t.Fatal("the Service has got no port")
+		}
+		f.custom(gateways, "spec: {gatewayClassName: shepherd, listeners: [{name: http, port: 8080, protocol: HTTP}]}")
+		f.upgrade(0, routes.Evidence{8080: routes.PortServed})
+		f.wantStatus(gateways, "default", "web", `"reason":"PortUnavailable","status":"False","type":"Accepted"`, "is lent", "!addresses")
+		plantest.Remove(f.Cluster, plantest.Read(f.Cluster, mail))
+		f.settle()
+		f.wantStatus(gateways, "default", "web", `"value":"192.0.2.50"`, "!False")
 	})
 }

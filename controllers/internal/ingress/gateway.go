@@ -201,6 +201,9 @@ func (p *pass) listenerStatus(r *routes.GatewayReport, l *routes.ListenerReport)
 	rejected := cmp.Or(l.Rejected, l.Conflict)
 	if !l.Usable() {
 		unusable = withReason(gatewayv1.ListenerReasonInvalid, cmp.Or(r.Rejected, rejected, l.BadReference))
+	} else if taken := p.lentPortProblem(l.Port); taken != nil {
+		rejected = taken
+		unserved = withReason(gatewayv1.ListenerReasonPending, taken)
 	} else if len(p.front.addresses(published, l.Port)) == 0 {
 		rejected = p.front.portProblem(l.Port)
 		unserved = withReason(gatewayv1.ListenerReasonPending, cmp.Or(rejected, p.front.waitProblem()))

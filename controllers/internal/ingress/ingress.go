@@ -24,6 +24,7 @@ import (
 
 	routes "github.com/shepherd-project/shepherd/api/ingress"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/lentports"
 	"github.com/shepherd-project/shepherd/controllers/internal/config"
 	"github.com/shepherd-project/shepherd/controllers/internal/endpointslice"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
@@ -149,7 +150,10 @@ func (st *controller) matters(i *plan.Impact) bool {
 	case res.CRDs:
 		return strings.HasSuffix(name.Name, "."+gatewayv1.GroupName)
 	case res.Services:
-		return st.last.Services[name] || name == vipName
+		if st.last.Services[name] || name == vipName {
+			return true
+		}
+		return len(st.last.Gateways) > 0 && slices.ContainsFunc(plan.Versions[*corev1.Service](i), lentports.Borrows)
 	case res.Secrets:
 		return st.last.Secrets[name] || isCopy(i.Key)
 	case res.EndpointSlices:

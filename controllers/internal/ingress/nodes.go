@@ -151,6 +151,8 @@ type front struct {
 	vipOwner string
 	// vipProblem says why a VIP is left out of vips.
 	vipProblem *routes.Problem
+	// lent has the TCP ports of the VIP that lead to Services. It is nil until a listener needs it.
+	lent map[int32]bool
 }
 
 // addresses returns where there is evidence that all the ports are served. A node with a frozen table

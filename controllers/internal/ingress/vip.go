@@ -12,6 +12,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/api/wire/lbstatus"
+	"github.com/shepherd-project/shepherd/api/wire/lentports"
 	"github.com/shepherd-project/shepherd/controllers/internal/config"
 	"github.com/shepherd-project/shepherd/controllers/internal/endpointslice"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
@@ -66,6 +67,32 @@ func (p *pass) planVIP() {
 		candidates = p.apiCandidates(candidates)
 	}
 	p.planVIPSlice(service, candidates)
+}
+
+// lentPortProblem returns why a port of the VIP leads to a Service, and not to the proxy. It is nil for a free port.
+func (p *pass) lentPortProblem(port uint16) *routes.Problem {
+	if len(p.front.vips) == 0 || port == routes.PortHTTP || port == routes.PortHTTPS { // those are never lent
+		return nil
+	}
+	if p.front.lent == nil {
+		p.front.lent = map[int32]bool{}
+		services, err := plan.List[*corev1.Service](p.World, res.Services, "")
+		if err != nil {
+			p.plan.AddProblem(fmt.Errorf("read the lent ports of the VIP: %w", err))
+		}
+		for _, service := range services {
+			for _, lent := range lentports.Of(service) {
+				if lent.Protocol == corev1.ProtocolTCP {
+					p.front.lent[lent.Number] = true
+				}
+			}
+		}
+	}
+	if !p.front.lent[int32(port)] {
+		return nil
+	}
+	return &routes.Problem{Reason: "PortUnavailable", Message: fmt.Sprintf(
+		"Port %d of the cluster's VIP is lent to a LoadBalancer Service, which gets its traffic. Use another port", port)}
 }
 
 // addClusterIPs gives the Service each family of the cluster that it lacks and that has VIPs.
