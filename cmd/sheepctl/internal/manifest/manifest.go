@@ -73,6 +73,9 @@ func (c checker) command(flags *pflag.FlagSet) error {
 	if patch := flags.Lookup("patch-file"); patch != nil && patch.Changed {
 		errs = append(errs, c.tree(patch.Value.String(), false))
 	}
+	if dir := flags.Lookup("kustomize"); dir != nil && dir.Changed {
+		errs = append(errs, c.kustomization(dir.Value.String(), map[string]bool{}))
+	}
 	return errors.Join(append(errs, files.Replace(paths))...)
 }
 

@@ -17,6 +17,8 @@ func TestManifestsAreCheckedFirst(t *testing.T) {
 	for name, text := range map[string]string{
 		"good.yaml": good, "other.yaml": "a: [", "doubt.yaml": "name: a\u00a0\n", "dir/notes.md": "```",
 		"dir/deep/tab.yml": good + "---\nmetadata:\n\tname: a\n", "fence": "\ufeff```yaml\r\n" + good + "```",
+		"overlay/kustomization.yaml": "resources: [../base, ., https://example.com/x]", "base/kustomization.yml": "resources: [cr.yaml]",
+		"base/cr.yaml": "a: 1\r---\rb: 2\r", "clean/kustomization.yaml": "resources: [../good.yaml]", "clean/unlisted.yaml": "\ta: 1",
 	} {
 		if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {
 			t.Fatal(err)
@@ -32,6 +34,8 @@ func TestManifestsAreCheckedFirst(t *testing.T) {
 		{"-f -", "fence", "Error: standard input: line 1: remove the Markdown code fence"},
 		{"-f good.yaml -f dir -R", os.DevNull, "Error: dir/deep/tab.yml: line 8: it is indented with a tab"},
 		{"-f dir/*/*.yml", os.DevNull, "Error: dir/deep/tab.yml: line 8"},
+		{"-k overlay", os.DevNull, "Error: base/cr.yaml: its lines end with CR alone"},
+		{"-k clean", os.DevNull, "ran with "},
 		{"-f doubt.yaml", os.DevNull, "Warning: doubt.yaml: line 1: it has a no-break space"},
 	} {
 		stdin, err := os.Open(c.stdin)
@@ -48,6 +52,7 @@ func TestManifestsAreCheckedFirst(t *testing.T) {
 		}}
 		cmd.Flags().StringSliceP("filename", "f", nil, "")
 		cmd.Flags().BoolP("recursive", "R", false, "")
+		cmd.Flags().StringP("kustomize", "k", "", "")
 		cmd.SetArgs(strings.Fields(c.args))
 		cmd.SetErr(&out)
 		CheckBefore(cmd, &out)
