@@ -38,7 +38,8 @@ func (s *CloneDetector) remember() {
 
 func (s *CloneDetector) remedy() string {
 	return "to make the clone a separate node, stop shepherd there, run `shepherd cleanup`, empty its data directory, and join again. " +
-		"If it is the machine to keep, turn the other one off, remove " + datadir.Display(s.verdict) + " there, and restart shepherd"
+		"To keep the clone instead, turn the other machine off. Then remove " + datadir.Display(s.verdict) +
+		" on the clone, and restart shepherd there"
 }
 
 // cloneCondition reports the clone at an address.
