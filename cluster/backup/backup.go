@@ -77,12 +77,7 @@ type Source struct {
 	Store   *fsm.Store
 	Cluster Cluster
 	Name    string
-	// Admin tells whether a request comes from an administrator: a backup holds
-	// the CA's key.
-	Admin func(*http.Request) bool
-	// KeyHolder reports whether an Admin may also choose the passphrase. If it is nil, each one may.
-	KeyHolder func(*http.Request) bool
-	Logger    hclog.Logger
+	Logger  hclog.Logger
 }
 
 // Take reads the state, as new as everything acknowledged before, and returns
@@ -133,18 +128,12 @@ func (s *Source) content(ctx context.Context, passphrase []byte) (*content, erro
 	return c, c.measure(ctx)
 }
 
-// ServeHTTP sends a plain backup over the administrator's TLS connection: who
+// Send sends a plain backup over the administrator's TLS connection: who
 // asked seals it, so that the passphrase stays with them.
-func (s *Source) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	fail := func(code int, message string) { respond(w, s.Logger, code, wire.Error{Message: message}) }
-	if !s.Admin(r) {
-		fail(http.StatusUnauthorized, needsCertificate)
-		return
-	}
+func (s *Source) Send(w http.ResponseWriter, r *http.Request) error {
 	h, write, err := s.Take(r.Context())
 	if err != nil {
-		fail(http.StatusServiceUnavailable, err.Error())
-		return
+		return err
 	}
 	w.Header().Set("Content-Type", "application/octet-stream")
 	if err := write(w, nil); err != nil {
@@ -152,6 +141,7 @@ func (s *Source) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		panic(http.ErrAbortHandler) // the receiver must see a broken answer
 	}
 	s.Logger.Info("backup downloaded", "remote", r.RemoteAddr, "revision", h.Revision)
+	return nil
 }
 
 // Copy copies a plain backup from a stream and seals it with the

@@ -2,7 +2,6 @@ package backup
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -19,9 +18,9 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource/importlist"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/api/wire/imported"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/images"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/volumes"
-	"github.com/shepherd-project/shepherd/cluster/port"
 )
 
 // imageTick is how often the leader looks whether the images are due.
@@ -168,41 +167,33 @@ func (s *imageSaver) describe() Target {
 	return t
 }
 
-func (s *Service) serveImageList(w http.ResponseWriter, r *http.Request) {
-	if k, ok := s.currentImageKeeper(w, r); ok {
-		respond(w, s.cfg.Source.Logger, http.StatusOK, k.List(r.Context()))
+func (s *Service) serveImageList(w http.ResponseWriter, r *http.Request) error {
+	k, err := s.currentImageKeeper(r.Context())
+	if err != nil {
+		return err
 	}
+	return rpc.Respond(w, http.StatusOK, k.List(r.Context()))
 }
 
-func (s *Service) serveImageCopy(w http.ResponseWriter, r *http.Request) {
-	var c imported.Copy
-	body, err := port.ReadBody(w, r, 4<<10)
-	if err == nil {
-		err = json.Unmarshal(body, &c)
-	}
+func (s *Service) serveImageCopy(r *http.Request, c imported.Copy) (imported.Copy, error) {
+	k, err := s.currentImageKeeper(r.Context())
 	if err != nil {
-		s.fail(w, http.StatusBadRequest, "read the request: "+err.Error())
-		return
-	}
-	k, ok := s.currentImageKeeper(w, r)
-	if !ok {
-		return
+		return c, err
 	}
 	if err := k.Copy(r.Context(), c); err != nil {
-		s.fail(w, http.StatusUnprocessableEntity, fmt.Sprintf("image %.200q was not copied: %s", c.Name, displayed(err)))
-		return
+		return c, rpc.Errorf(http.StatusUnprocessableEntity, "image %.200q was not copied: %s", c.Name, displayed(err))
 	}
 	s.cfg.Source.Logger.Info("imported image copied", "image", c.Name, "digest", c.Digest, "to", c.To)
-	respond(w, s.cfg.Source.Logger, http.StatusOK, c)
+	return c, nil
 }
 
-func (s *Service) currentImageKeeper(w http.ResponseWriter, r *http.Request) (k images.Keeper, ok bool) {
-	err := s.cfg.Node.ReadIndex(r.Context())
+func (s *Service) currentImageKeeper(ctx context.Context) (k images.Keeper, _ error) {
+	err := s.cfg.Node.ReadIndex(ctx)
 	if err == nil {
 		k, err = s.imageKeeper()
 	}
 	if err != nil {
-		s.fail(w, http.StatusServiceUnavailable, "the cluster is unavailable: "+displayed(err))
+		return k, fmt.Errorf("the cluster is unavailable: %s", displayed(err))
 	}
-	return k, err == nil
+	return k, nil
 }

@@ -7,6 +7,7 @@ import (
 	"net/http"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -24,16 +25,15 @@ func (p *policy) passphraseSaved(view *fsm.View) bool {
 	return p.hasTarget() || ownChoice || view.Get(savedKey) != nil
 }
 
-func (s *Service) servePassphraseSaved(w http.ResponseWriter, r *http.Request) {
+func (s *Service) servePassphraseSaved(r *http.Request) (struct{}, error) {
 	res, err := s.cfg.Node.Forward(r.Context(), &wire.Request{Method: http.MethodPost, Path: PathPassphraseSaved})
 	switch {
 	case err != nil:
-		s.fail(w, http.StatusServiceUnavailable, "forward to the leader: "+displayed(err))
+		err = fmt.Errorf("forward to the leader: %s", displayed(err))
 	case res.Status != http.StatusOK:
-		s.fail(w, http.StatusConflict, fmt.Sprintf("the leader responded with status %d", res.Status))
-	default:
-		respond(w, s.cfg.Source.Logger, http.StatusOK, struct{}{})
+		err = rpc.Errorf(http.StatusConflict, "the leader responded with status %d", res.Status)
 	}
+	return struct{}{}, err
 }
 
 // recordSaved is the leader's half of PathPassphraseSaved.

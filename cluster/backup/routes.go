@@ -4,15 +4,15 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 
-	"github.com/hashicorp/go-hclog"
-
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/api/wire/imported"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/vault"
-	"github.com/shepherd-project/shepherd/cluster/port"
+	"github.com/shepherd-project/shepherd/cluster/internal/routes"
 )
 
 const (
@@ -45,77 +45,56 @@ const QueryCompare = "compare"
 // maxChange limits the JSON of a Change, which may hold a bundle of CA certificates.
 const maxChange = 512 << 10
 
-// needsCertificate is the refusal of what the role cluster-admin does not allow.
-const needsCertificate = "an administrator certificate is required: the backups' passphrase and downloads of backups " +
-	"need a server's admin.kubeconfig"
+// maxImageCopy limits the JSON of an imported.Copy.
+const maxImageCopy = 4 << 10
 
-// Register adds the paths for administrators and nodes to the API port's mux.
-func (s *Service) Register(mux *http.ServeMux) {
-	admin := func(next http.HandlerFunc) http.HandlerFunc {
-		return func(w http.ResponseWriter, r *http.Request) {
-			if s.cfg.Source.Admin(r) {
-				next(w, r)
-			} else {
-				s.fail(w, http.StatusUnauthorized, needsCertificate)
-			}
-		}
-	}
-	mux.HandleFunc("GET "+PathReport, admin(s.ServeReport))
-	mux.HandleFunc("POST "+PathSchedule, admin(s.serveChange))
-	mux.HandleFunc("GET "+PathPassphrase, admin(s.servePassphrase))
-	mux.HandleFunc("POST "+PathPassphraseSaved, admin(s.servePassphraseSaved))
-	mux.HandleFunc("GET "+PathFile, admin(s.serveFile))
-	mux.HandleFunc("GET "+imported.PathList, admin(s.serveImageList))
-	mux.HandleFunc("POST "+imported.PathCopy, admin(s.serveImageCopy))
-	s.volumes.Register(mux, admin)
-}
-
-// ServeReport serves PathReport. The caller has authorized the request.
-func (s *Service) ServeReport(w http.ResponseWriter, r *http.Request) {
-	if r.Method != http.MethodGet {
-		s.fail(w, http.StatusMethodNotAllowed, "only GET is supported")
-		return
-	}
-	respond(w, s.cfg.Source.Logger, http.StatusOK, s.report(r.Context(), queryOf(r)))
+// Register adds the routes for administrators and nodes on the API port.
+func (s *Service) Register(mux routes.Mux) {
+	mux.Handle("GET "+PathReport, rpc.NoBody(func(r *http.Request) (*Report, error) { return s.report(r.Context(), queryOf(r)), nil }))
+	mux.Handle("POST "+PathSchedule, s.serveChange)
+	mux.Handle("GET "+PathPassphrase, s.servePassphrase)
+	mux.Handle("POST "+PathPassphraseSaved, rpc.NoBody(s.servePassphraseSaved))
+	mux.Handle("GET "+PathFile, s.serveFile)
+	mux.Handle("GET "+imported.PathList, s.serveImageList)
+	mux.Handle("POST "+imported.PathCopy, rpc.JSON(maxImageCopy, s.serveImageCopy))
+	s.volumes.Register(mux)
 }
 
 // ServeLink serves PathReport to the other servers, with this server's part.
-func (s *Service) ServeLink(w http.ResponseWriter, r *http.Request) {
-	respond(w, s.cfg.Source.Logger, http.StatusOK, s.part(r.Context(), queryOf(r)))
+func (s *Service) ServeLink(w http.ResponseWriter, r *http.Request) error {
+	return rpc.Respond(w, http.StatusOK, s.part(r.Context(), queryOf(r)))
 }
 
-func (s *Service) serveChange(w http.ResponseWriter, r *http.Request) {
-	var c Change
-	body, err := port.ReadBody(w, r, maxChange)
-	if err == nil {
-		decoder := json.NewDecoder(bytes.NewReader(body))
-		decoder.DisallowUnknownFields()
-		err = decoder.Decode(&c)
-	}
+// serveChange refuses a field that it does not know, which the caller would take for stored.
+func (s *Service) serveChange(w http.ResponseWriter, r *http.Request) error {
+	body, err := rpc.ReadBody(w, r, maxChange)
 	if err != nil {
-		s.fail(w, http.StatusBadRequest, "read the change: "+err.Error())
-		return
+		return err
 	}
-	if mayChoose := s.cfg.Source.KeyHolder; c.Passphrase != "" && mayChoose != nil && !mayChoose(r) {
-		s.fail(w, http.StatusUnauthorized, needsCertificate)
-		return
+	var c Change
+	decoder := json.NewDecoder(bytes.NewReader(body))
+	decoder.DisallowUnknownFields()
+	if err := decoder.Decode(&c); err != nil {
+		return rpc.Errorf(http.StatusBadRequest, "read the change: %w", err)
 	}
-	switch info, err := s.change(r.Context(), c); {
+	if c.Passphrase != "" && !s.cfg.KeyHolder(r) {
+		return rpc.Errorf(http.StatusUnauthorized, "%s", routes.NeedsCertificate)
+	}
+	info, err := s.change(r.Context(), c)
+	switch {
 	case errors.Is(err, errRefused):
-		s.fail(w, http.StatusUnprocessableEntity, displayed(err))
+		return rpc.Errorf(http.StatusUnprocessableEntity, "%s", displayed(err))
 	case err != nil:
-		s.fail(w, http.StatusServiceUnavailable, displayed(err))
-	default:
-		respond(w, s.cfg.Source.Logger, http.StatusOK, info)
+		return errors.New(displayed(err))
 	}
+	return rpc.Respond(w, http.StatusOK, info)
 }
 
 // servePassphrase needs no quorum if that is lost: the passphrase is wanted most then.
-func (s *Service) servePassphrase(w http.ResponseWriter, r *http.Request) {
+func (s *Service) servePassphrase(w http.ResponseWriter, r *http.Request) error {
 	if s.cfg.Node.Ready() == nil {
 		if err := s.cfg.Node.ReadIndex(r.Context()); err != nil {
-			s.fail(w, http.StatusServiceUnavailable, "the cluster is unavailable: "+err.Error())
-			return
+			return fmt.Errorf("the cluster is unavailable: %w", err)
 		}
 	}
 	p, err := readPolicy(s.cfg.Source.Store.View())
@@ -123,27 +102,25 @@ func (s *Service) servePassphrase(w http.ResponseWriter, r *http.Request) {
 		err = errors.New("the cluster has no backup schedule, and so no passphrase: turn it on with `sheepctl backup schedule --interval 6h`")
 	}
 	if err != nil {
-		s.fail(w, http.StatusConflict, err.Error())
-		return
+		return rpc.Errorf(http.StatusConflict, "%w", err)
 	}
 	w.Header().Set("Content-Type", "application/octet-stream")
 	w.Header().Set("Cache-Control", "no-store")
 	if _, err := w.Write(passphraseText(p.Passphrase, p.Earlier)); err != nil {
 		s.cfg.Source.Logger.Debug("send the passphrase", "error", err)
 	}
+	return nil
 }
 
-func (s *Service) serveFile(w http.ResponseWriter, r *http.Request) {
+func (s *Service) serveFile(w http.ResponseWriter, r *http.Request) error {
 	name := r.FormValue("name")
 	store := s.storeOf(r.FormValue("kind"), name)
 	if store == nil {
-		s.fail(w, http.StatusConflict, "server "+s.cfg.Source.Name+" has no such backup: see `sheepctl backup list`")
-		return
+		return rpc.Errorf(http.StatusConflict, "server %s has no such backup: see `sheepctl backup list`", s.cfg.Source.Name)
 	}
 	file, _, err := store.Range(r.Context(), name, 0, 0)
 	if err != nil {
-		s.fail(w, http.StatusConflict, err.Error())
-		return
+		return rpc.Errorf(http.StatusConflict, "%w", err)
 	}
 	defer file.Close()
 	w.Header().Set("Content-Type", "application/octet-stream")
@@ -151,6 +128,7 @@ func (s *Service) serveFile(w http.ResponseWriter, r *http.Request) {
 		s.cfg.Source.Logger.Warn("backup download was interrupted", "remote", r.RemoteAddr, "error", err)
 		panic(http.ErrAbortHandler) // the receiver must see a broken response
 	}
+	return nil
 }
 
 // storeOf returns nil unless this server has a place for such an Entry.
@@ -164,16 +142,4 @@ func (s *Service) storeOf(kind, name string) vault.Store {
 		}
 	}
 	return nil
-}
-
-func (s *Service) fail(w http.ResponseWriter, code int, message string) {
-	respond(w, s.cfg.Source.Logger, code, wire.Error{Message: message})
-}
-
-func respond(w http.ResponseWriter, logger hclog.Logger, code int, value any) {
-	w.Header().Set("Content-Type", "application/json")
-	w.WriteHeader(code)
-	if err := json.NewEncoder(w).Encode(value); err != nil {
-		logger.Debug("send the response", "error", err)
-	}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/base/loop"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/vault"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/volumes"
 	"github.com/shepherd-project/shepherd/cluster/consensus"
@@ -37,8 +38,8 @@ type ServiceConfig struct {
 	// Flags is the keeper of this server's own settings, or nil. The caller runs it.
 	Flags      *Keeper
 	Registerer prometheus.Registerer
-	// Agent returns the node that has sent a request. Without it, no node can back up its volumes.
-	Agent func(*http.Request) (string, bool)
+	// KeyHolder reports whether an administrator may also choose the passphrase. Only the routes need it.
+	KeyHolder func(*http.Request) bool
 	// DialAgent connects to a node's agent. Without it, no imported image is backed up.
 	DialAgent func(ctx context.Context, node string) (net.Conn, error)
 	// Decoder may be shared with the API, or be nil.
@@ -204,9 +205,7 @@ func (s *Service) change(ctx context.Context, c Change) (ScheduleInfo, error) {
 	case err != nil:
 		return ScheduleInfo{}, fmt.Errorf("forward to the leader: %w", err)
 	case res.Status == http.StatusConflict:
-		var refusal wire.Error
-		err := json.Unmarshal(res.Body, &refusal)
-		return ScheduleInfo{}, errors.Join(fmt.Errorf("%w: %s", errRefused, refusal.Message), err)
+		return ScheduleInfo{}, fmt.Errorf("%w: %s", errRefused, rpc.LeaderMessage(res))
 	case res.Status != http.StatusOK:
 		return ScheduleInfo{}, fmt.Errorf("%w: the leader responded with status %d", errRefused, res.Status)
 	}

@@ -3,7 +3,6 @@ package backup
 import (
 	"context"
 	"errors"
-	"net/http"
 	"strings"
 
 	"github.com/shepherd-project/shepherd/api/volume/volumebackup"
@@ -16,14 +15,10 @@ import (
 
 func (s *Service) newVolumes() *volumes.Service {
 	source := s.cfg.Source
-	cfg := volumes.Config{
+	return volumes.New(volumes.Config{
 		ClusterID: source.CA.ClusterID(), Name: source.Name, Store: source.Store, Decoder: s.cfg.Decoder, Node: s.cfg.Node,
-		Schedule: s.volumeSchedule, Agent: s.cfg.Agent, Runner: s.runner, Logger: source.Logger,
-	}
-	if cfg.Agent == nil {
-		cfg.Agent = func(*http.Request) (string, bool) { return "", false }
-	}
-	return volumes.New(cfg)
+		Schedule: s.volumeSchedule, Runner: s.runner, Logger: source.Logger,
+	})
 }
 
 // RunVolumes schedules the backups and restores of volumes while this server leads, until stopCh is closed.

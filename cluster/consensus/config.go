@@ -86,14 +86,6 @@ type Config struct {
 	Handler func(ctx context.Context, req *wire.Request) *wire.Response
 	// LinkHandler serves all paths on links that are not under /link/. Nil: none.
 	LinkHandler http.Handler
-	// Agent tells which node's agent makes a request on the API port.
-	Agent func(*http.Request) (node string, ok bool)
-	// Admin tells whether a request on the API port may see the status and
-	// transfer leadership.
-	Admin func(*http.Request) bool
-	// Member tells whether a request on the API port may see the server list:
-	// agents and administrators. Nil: whoever Agent or Admin knows.
-	Member func(*http.Request) bool
 
 	// The log, votes and snapshots.
 	storage.Config

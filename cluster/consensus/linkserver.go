@@ -1,11 +1,11 @@
 package consensus
 
 import (
-	"encoding/json"
 	"net/http"
 	"strconv"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 	"github.com/shepherd-project/shepherd/cluster/internal/connset"
 )
 
@@ -55,10 +55,9 @@ func (r *replica) respond(w http.ResponseWriter, data []byte) {
 	}
 }
 
-func (r *replica) writeJSON(w http.ResponseWriter, code int, v any) {
-	w.Header().Set("Content-Type", "application/json")
-	w.WriteHeader(code)
-	if err := json.NewEncoder(w).Encode(v); err != nil {
-		r.logger.Debug("answer", "error", err)
+// respondJSON is respond for the few messages on links that are JSON.
+func (r *replica) respondJSON(w http.ResponseWriter, v any) {
+	if err := rpc.Respond(w, http.StatusOK, v); err != nil {
+		http.Error(w, err.Error(), http.StatusInternalServerError)
 	}
 }

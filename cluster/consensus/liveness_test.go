@@ -16,7 +16,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
+
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/internal/routes"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -181,13 +183,26 @@ func TestTimingScaleDelaysNoHeartbeat(t *testing.T) {
 	})
 }
 
+// routesOf serves a node's routes to callers that name themselves in the header X-Node or X-Admin.
+func routesOf(n *Node) http.Handler {
+	by := func(header string) routes.Guard {
+		return func(r *http.Request) (string, error) {
+			if name := r.Header.Get(header); name != "" {
+				return name, nil
+			}
+			return "", errors.New("the header is missing")
+		}
+	}
+	admin := by("X-Admin")
+	mux := routes.NewMux(routes.Guards{routes.Node: by("X-Node"), routes.Administrator: admin, routes.AdminCertificateOrRBAC: admin})
+	n.Register(mux)
+	return mux
+}
+
 func TestHandlerServesWhoMayAsk(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := newSimCluster(t, 4, 3, func(cfg *Config) {
-			cfg.Agent = func(r *http.Request) (string, bool) { return r.Header.Get("X-Node"), r.Header.Get("X-Node") != "" }
-			cfg.Admin = func(r *http.Request) bool { return r.Header.Get("X-Admin") != "" }
-		})
+		c := newSimCluster(t, 4, 3, nil)
 		defer c.stop()
 		old := c.leader()
 		follower, _ := c.followersOf(old)[0].current()
@@ -197,7 +212,7 @@ func TestHandlerServesWhoMayAsk(t *testing.T) {
 				r.Header.Set(header, "w1")
 			}
 			w := httptest.NewRecorder()
-			follower.Handler().ServeHTTP(w, r)
+			routesOf(follower).ServeHTTP(w, r)
 			if into != nil {
 				if err := json.Unmarshal(w.Body.Bytes(), into); err != nil {
 					t.Fatalf("%s %s: %v: %s", method, path, err, w.Body)
@@ -222,7 +237,7 @@ func TestHandlerServesWhoMayAsk(t *testing.T) {
 		}
 		for _, denied := range []struct{ method, path, header string }{
 			{"POST", wire.PathHeartbeat, ""}, {"POST", wire.PathHeartbeat, "X-Admin"},
-			{"GET", wire.PathStatus, "X-Node"}, {"POST", wire.PathTransfer, "X-Node"}, {"GET", wire.PathServers, ""},
+			{"GET", wire.PathStatus, "X-Node"}, {"POST", wire.PathTransfer, "X-Node"},
 		} {
 			if code := ask(denied.method, denied.path, denied.header, `{}`, nil); code != 401 {
 				t.Errorf("%+v: %d", denied, code)
@@ -234,9 +249,8 @@ func TestHandlerServesWhoMayAsk(t *testing.T) {
 		if code := ask("POST", wire.PathHeartbeat, "X-Node", `{"bootID":"`+strings.Repeat("x", maxSmallBody)+`"}`, nil); code != 400 {
 			t.Errorf("a huge heartbeat: %d", code)
 		}
-		var list wire.ServerList
-		if code := ask("GET", wire.PathServers, "X-Node", "", &list); code != 200 || len(list.Servers) != 3 || list.Servers[0].Name != "s1" {
-			t.Errorf("servers: %d %+v", code, list)
+		if list := follower.Servers(); len(list) != 3 || list[0].Name != "s1" {
+			t.Errorf("servers: %+v", list)
 		}
 		var st wire.ClusterStatus
 		if code := ask("GET", wire.PathStatus, "X-Admin", "", &st); code != 200 || st.Leader != old.name || len(st.Members) != 3 || st.Message != "" {

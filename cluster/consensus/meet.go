@@ -209,5 +209,5 @@ func (d *discovery) serveLink(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	d.learn(slices.DeleteFunc(list.Servers, func(s wire.Server) bool { return s.ID == d.cfg.ID }))
-	d.writeJSON(w, http.StatusOK, wire.ServerList{Servers: []wire.Server{{ID: d.cfg.ID, Name: d.cfg.Name, Address: d.cfg.Address}}})
+	d.respondJSON(w, wire.ServerList{Servers: []wire.Server{{ID: d.cfg.ID, Name: d.cfg.Name, Address: d.cfg.Address}}})
 }

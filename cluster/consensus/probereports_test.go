@@ -1,7 +1,6 @@
 package consensus
 
 import (
-	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
@@ -14,7 +13,7 @@ import (
 func TestProbeReportsReachEveryReplica(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := newSimCluster(t, 4, 3, func(cfg *Config) { cfg.Agent = func(*http.Request) (string, bool) { return "w1", true } })
+		c := newSimCluster(t, 4, 3, nil)
 		defer c.stop()
 		leader, _ := c.leader().current()
 		first, _ := c.followersOf(c.leader())[0].current()
@@ -36,7 +35,9 @@ func TestProbeReportsReachEveryReplica(t *testing.T) {
 		} {
 			body := `{"probes":{"observer":"w3","results":[` + step.results + `]}}`
 			w := httptest.NewRecorder()
-			step.at.Handler().ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), "POST", wire.PathHeartbeat, strings.NewReader(body)))
+			r := httptest.NewRequestWithContext(t.Context(), "POST", wire.PathHeartbeat, strings.NewReader(body))
+			r.Header.Set("X-Node", "w1")
+			routesOf(step.at).ServeHTTP(w, r)
 			if w.Code != step.code {
 				t.Fatalf("%s: %d %s", step.name, w.Code, w.Body)
 			}

@@ -111,7 +111,7 @@ func (r *reachability) serveLink(w http.ResponseWriter, req *http.Request) {
 	}
 	r.update(func() { r.blocked, r.blockedAt = query.Blocked, time.Now() })
 	failures := r.contact(req.Context(), servers)
-	r.writeJSON(w, http.StatusOK, reachReply{ID: r.cfg.ID, Failures: failures, CaughtUp: r.health.caughtUp.Load()})
+	r.respondJSON(w, reachReply{ID: r.cfg.ID, Failures: failures, CaughtUp: r.health.caughtUp.Load()})
 }
 
 // ask has a member contact the servers.

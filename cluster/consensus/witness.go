@@ -146,7 +146,7 @@ func (w *witness) ask(ctx context.Context, s raft.Server) (r election.LogReport,
 
 func (w *witness) serveLink(rw http.ResponseWriter, r *http.Request) {
 	committed, _ := strconv.ParseUint(r.URL.Query().Get("committed"), 10, 64) // 0 compares no entry
-	w.writeJSON(rw, http.StatusOK, w.report(committed))
+	w.respondJSON(rw, w.report(committed))
 }
 
 // report describes this server's log to a server that has committed up to an index.

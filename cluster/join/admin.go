@@ -11,26 +11,18 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 	"github.com/shepherd-project/shepherd/cluster/consensus"
-	"github.com/shepherd-project/shepherd/cluster/pki"
 )
 
-func (g *Gate) mayAdminister(r *http.Request) error {
-	if g.cfg.IsAdministrator != nil && g.cfg.IsAdministrator(r) {
-		return nil
-	}
-	return g.only(pki.RoleAdmin)(r)
-}
-
-// administer serves an administrator's request about a member, after mayAdminister.
-func (g *Gate) administer(do func(context.Context, wire.MemberRequest) (any, error)) func(*http.Request, []byte) (any, error) {
-	return func(r *http.Request, body []byte) (any, error) {
-		var req wire.MemberRequest
-		if err := json.Unmarshal(body, &req); err != nil || req.Name == "" {
-			return nil, refuse(http.StatusBadRequest, "malformed request: the name of a server is needed")
+// administer serves an administrator's request about a member.
+func administer[Out any](do func(context.Context, wire.MemberRequest) (Out, error)) rpc.Handler {
+	return rpc.JSON(maxJoinBody, func(r *http.Request, req wire.MemberRequest) (res Out, _ error) {
+		if req.Name == "" {
+			return res, rpc.Errorf(http.StatusBadRequest, "malformed request: the name of a server is needed")
 		}
 		return do(r.Context(), req)
-	}
+	})
 }
 
 // memberChange is a MemberRequest between servers.
@@ -41,9 +33,9 @@ type memberChange struct {
 
 // remove asks the leader to remove the member that has the name now. A late copy of the request
 // must not remove a new server of the same name.
-func (g *Gate) remove(ctx context.Context, req wire.MemberRequest) (any, error) {
+func (g *Gate) remove(ctx context.Context, req wire.MemberRequest) (wire.MemberResponse, error) {
 	if err := g.cfg.Cluster.ReadIndex(ctx); err != nil {
-		return nil, fmt.Errorf("look up server %s: %w", req.Name, err)
+		return wire.MemberResponse{}, fmt.Errorf("look up server %s: %w", req.Name, err)
 	}
 	for _, s := range g.cfg.Cluster.Servers() {
 		if s.ID == req.Name || consensus.ServerName(s.ID) == req.Name {
@@ -58,7 +50,7 @@ func (g *Gate) removeFollowed(ctx context.Context, req wire.MemberRequest, s wir
 	var warning string
 	if g.cfg.Agents != nil {
 		if warning, err = g.cfg.Agents.BeforeRemoval(ctx, s, req.LeavingNode); err != nil {
-			return res, refuse(http.StatusTooEarly, "remove server %s: %v", s.Name, err)
+			return res, rpc.Errorf(http.StatusTooEarly, "remove server %s: %v", s.Name, err)
 		}
 	}
 	answer, err := g.askFor(ctx, pathRemove, memberChange{req, s.ID})
@@ -75,9 +67,8 @@ func (g *Gate) removeFollowed(ctx context.Context, req wire.MemberRequest, s wir
 	return res, nil
 }
 
-func (g *Gate) promote(ctx context.Context, req wire.MemberRequest) (any, error) {
-	answer, err := g.askFor(ctx, pathPromote, req)
-	return json.RawMessage(answer), err
+func (g *Gate) promote(ctx context.Context, req wire.MemberRequest) (json.RawMessage, error) {
+	return g.askFor(ctx, pathPromote, req)
 }
 
 func (g *Gate) isMember(id string) bool {

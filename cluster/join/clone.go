@@ -16,6 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/base/datadir"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/consensus"
+	"github.com/shepherd-project/shepherd/cluster/internal/routes"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 )
 
@@ -110,12 +111,9 @@ type Clone struct {
 }
 
 // noteClone serves pathClone.
-func (g *Gate) noteClone(r *http.Request, _ []byte) (any, error) {
-	id, err := g.caller(r, pki.RoleServer)
-	if err != nil {
-		return nil, err
-	}
-	g.clone.Store(&Clone{Name: consensus.ServerName(id.Name), Address: fmt.Sprintf("%.100s", r.URL.Query().Get("address")), heard: time.Now()})
+func (g *Gate) noteClone(r *http.Request) (struct{}, error) {
+	id := routes.Caller(r)
+	g.clone.Store(&Clone{Name: consensus.ServerName(id), Address: fmt.Sprintf("%.100s", r.URL.Query().Get("address")), heard: time.Now()})
 	return struct{}{}, nil
 }
 

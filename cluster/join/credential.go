@@ -7,6 +7,7 @@ import (
 	"net/http"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/internal/routes"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 )
 
@@ -19,39 +20,17 @@ type credentialState struct {
 	NameTaken bool `json:"nameTaken,omitempty"`
 }
 
-// CredentialHandler serves PathCredential by a linearizable read. The dates of the caller's
-// certificate do not matter.
-func (g *Gate) CredentialHandler() http.Handler {
-	verifier := pki.NewVerifier(g.cfg.CA, nil)
-	caller := func(r *http.Request) (pki.Identity, error) {
-		if r.TLS == nil {
-			return pki.Identity{}, refuse(http.StatusUnauthorized, "%v", pki.ErrNoCertificate)
-		}
-		id, err := verifier.Verify(r.TLS.PeerCertificates, pki.RoleAgent)
-		if err != nil {
-			return id, refuse(http.StatusUnauthorized, "%v", err)
-		}
-		return id, nil
+// checkCredential serves PathCredential by a linearizable read.
+func (g *Gate) checkCredential(r *http.Request) (credentialState, error) {
+	if err := g.cfg.Cluster.ReadIndex(r.Context()); err != nil {
+		return credentialState{}, fmt.Errorf("the cluster is unavailable: %w", err)
 	}
-	may := func(r *http.Request) error {
-		_, err := caller(r)
-		return err
+	err := CheckNodeKey(g.cfg.Store.View(), routes.Caller(r), pki.CertKeyHash(r.TLS.PeerCertificates[0]))
+	state := credentialState{Revoked: errors.Is(err, ErrRevoked), NameTaken: errors.Is(err, ErrNodeName)}
+	if state.Revoked || state.NameTaken {
+		return state, nil
 	}
-	return g.serve(may, func(r *http.Request, _ []byte) (any, error) {
-		id, err := caller(r)
-		if err != nil {
-			return nil, err
-		}
-		if err := g.cfg.Cluster.ReadIndex(r.Context()); err != nil {
-			return nil, fmt.Errorf("the cluster is unavailable: %w", err)
-		}
-		err = CheckNodeKey(g.cfg.Store.View(), id.Name, pki.CertKeyHash(r.TLS.PeerCertificates[0]))
-		state := credentialState{Revoked: errors.Is(err, ErrRevoked), NameTaken: errors.Is(err, ErrNodeName)}
-		if state.Revoked || state.NameTaken {
-			return state, nil
-		}
-		return state, err
-	})
+	return state, err
 }
 
 // CheckKey asks the cluster about the agent's key, and returns ErrRevoked or ErrNodeName as

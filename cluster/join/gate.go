@@ -14,7 +14,6 @@ package join
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -28,7 +27,9 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 	"github.com/shepherd-project/shepherd/cluster/consensus"
+	"github.com/shepherd-project/shepherd/cluster/internal/routes"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/port"
 	"github.com/shepherd-project/shepherd/cluster/seal"
@@ -86,8 +87,6 @@ type GateConfig struct {
 	Cluster Membership
 	// Agents delay the removal of a server. Nil: nothing does.
 	Agents Agents
-	// IsAdministrator reports whether a request without an administrator certificate may change the members. Nil: none may.
-	IsAdministrator func(*http.Request) bool
 	// Name is the server's, and DataDir holds its token files.
 	Name, DataDir string
 	// CertificateTTL and TokenTTL are the lives of what the gate gives out.
@@ -139,102 +138,6 @@ func NewGate(cfg GateConfig) (*Gate, error) {
 	}, nil
 }
 
-// Register puts the gate's paths on the mux.
-func (g *Gate) Register(mux *http.ServeMux) {
-	mux.HandleFunc("POST "+wire.PathJoin, g.serve(g.checkBearer, g.join))
-	mux.HandleFunc("POST "+wire.PathRenew, g.serve(g.mayRenew, g.renew))
-	mux.HandleFunc("POST "+pathMembers, g.serve(g.only(pki.RoleServer), g.member))
-	mux.HandleFunc("POST "+wire.PathRemove, g.serve(g.mayAdminister, g.administer(g.remove)))
-	mux.HandleFunc("POST "+wire.PathPromote, g.serve(g.mayAdminister, g.administer(g.promote)))
-	mux.HandleFunc("POST "+wire.PathRotateToken, g.serve(g.only(pki.RoleAdmin), g.rotateToken))
-	mux.HandleFunc("POST "+PathAdminCertificate, g.serve(g.only(pki.RoleAdmin), g.issueAdmin))
-	mux.HandleFunc("POST "+PathRotateAdmin, g.serve(g.only(pki.RoleAdmin), g.rotateAdmin))
-	mux.HandleFunc("POST "+PathReassignNode, g.serve(g.only(pki.RoleAdmin), g.reassignNode))
-	mux.HandleFunc("POST "+pathSupersession, g.serve(g.only(pki.RoleServer), g.supersession))
-	mux.HandleFunc("POST "+pathClone, g.serve(g.only(pki.RoleServer), g.noteClone))
-	if g.cfg.OwnCA != nil {
-		mux.HandleFunc("POST "+PathRotateCA, g.serve(g.only(pki.RoleAdmin), g.rotateCA))
-		mux.HandleFunc("POST "+pathServerCA, g.serve(g.only(pki.RoleServer), g.ownCA))
-		mux.HandleFunc("POST "+pathNodeCA, g.serve(g.mayRenew, g.followNode))
-	}
-}
-
-// refused is an error with the status that it is answered with.
-type refused struct {
-	status int
-	reason string
-}
-
-func (r *refused) Error() string { return r.reason }
-
-func refuse(status int, format string, args ...any) error {
-	return &refused{status, fmt.Sprintf(format, args...)}
-}
-
-// serve reads a body of bounded size and answers in JSON. It calls may first, so that
-// nothing is read from a caller without the right credential.
-func (g *Gate) serve(may func(*http.Request) error, fn func(*http.Request, []byte) (any, error)) http.HandlerFunc {
-	ask := func(w http.ResponseWriter, r *http.Request) (any, error) {
-		if err := may(r); err != nil {
-			return nil, err
-		}
-		body, err := port.ReadBody(w, r, maxJoinBody)
-		if err != nil {
-			return nil, refuse(http.StatusRequestEntityTooLarge, "the body is larger than %d bytes, was truncated or took longer than %v", maxJoinBody, port.BodyPatience)
-		}
-		return fn(r, body)
-	}
-	return func(w http.ResponseWriter, r *http.Request) {
-		status := http.StatusOK
-		answer, err := ask(w, r)
-		if err != nil {
-			status = http.StatusServiceUnavailable // the cluster has a problem, not the caller
-			var no *refused
-			if errors.As(err, &no) {
-				status = no.status
-			}
-			answer = wire.Error{Message: err.Error()}
-			if n := g.complaints.Due(); n > 0 {
-				g.logger.Warn("refused", "path", r.URL.Path, "remote", r.RemoteAddr, "status", status, "reason", err, "refused", n)
-			}
-		}
-		out, err := json.Marshal(answer)
-		if err != nil {
-			http.Error(w, err.Error(), http.StatusInternalServerError)
-			return
-		}
-		w.Header().Set("Content-Type", "application/json")
-		w.WriteHeader(status)
-		if _, err := w.Write(out); err != nil {
-			g.logger.Debug("the client disconnected before the response", "error", err)
-		}
-	}
-}
-
-// checkBearer refuses callers without a good token.
-func (g *Gate) checkBearer(r *http.Request) error {
-	token, err := bearer(r)
-	if err != nil {
-		return err
-	}
-	g.noteEmpty(r, token)
-	if err := g.cfg.Cluster.ReadIndex(r.Context()); err != nil {
-		return fmt.Errorf("the cluster is unavailable: %w", err)
-	}
-	if err := CheckToken(g.cfg.Store.View(), token, g.cfg.Cluster.Now()); err != nil {
-		return refuse(http.StatusUnauthorized, "%v", err)
-	}
-	return nil
-}
-
-// only refuses callers without a certificate of the role.
-func (g *Gate) only(role pki.Role) func(*http.Request) error {
-	return func(r *http.Request) error {
-		_, err := g.caller(r, role)
-		return err
-	}
-}
-
 // joinResponse gives a server the whole CA too, unless that is plain.
 type joinResponse struct {
 	wire.JoinResponse
@@ -243,21 +146,17 @@ type joinResponse struct {
 
 // join is the first step of a server, and the only one of an agent. The token has been
 // checked.
-func (g *Gate) join(r *http.Request, body []byte) (any, error) {
+func (g *Gate) join(r *http.Request, req wire.JoinRequest) (*joinResponse, error) {
 	token, err := bearer(r)
 	if err != nil {
 		return nil, err
 	}
-	var req wire.JoinRequest
-	if err := json.Unmarshal(body, &req); err != nil {
-		return nil, refuse(http.StatusBadRequest, "malformed join request: %v", err)
-	}
 	if string(token.Role) != req.Role {
-		return nil, refuse(http.StatusForbidden, "%v: a %s token does not let a machine join as %q", pki.ErrTokenRole, token.Role, req.Role)
+		return nil, rpc.Errorf(http.StatusForbidden, "%v: a %s token does not let a machine join as %q", pki.ErrTokenRole, token.Role, req.Role)
 	}
 	csr, err := pki.ParseCSR([]byte(req.CSR))
 	if err != nil {
-		return nil, refuse(http.StatusBadRequest, "%v", err)
+		return nil, rpc.Errorf(http.StatusBadRequest, "%v", err)
 	}
 	ca := g.cfg.CA.Snapshot() // before the record, so that it has no key of a replacement that the record lacks
 	record, err := ReadCARecord(g.cfg.Store.View())
@@ -273,7 +172,7 @@ func (g *Gate) join(r *http.Request, body []byte) (any, error) {
 	} else {
 		hash, err := pki.KeyHash(csr.PublicKey)
 		if err != nil {
-			return nil, refuse(http.StatusBadRequest, "%v", err)
+			return nil, rpc.Errorf(http.StatusBadRequest, "%v", err)
 		}
 		if err := g.ask(r.Context(), pathClaim, nodeClaim{Node: req.Name, KeyHash: hash}); err != nil {
 			return nil, err
@@ -281,7 +180,7 @@ func (g *Gate) join(r *http.Request, body []byte) (any, error) {
 	}
 	cert, err := ca.IssueCSR([]byte(req.CSR), issue, g.cfg.Cluster.Now())
 	if err != nil {
-		return nil, refuse(http.StatusBadRequest, "%v", err)
+		return nil, rpc.Errorf(http.StatusBadRequest, "%v", err)
 	}
 	g.logger.Info("machine is joining", "role", req.Role, "name", req.Name, "token", token.ID, "version", req.Version)
 	res := joinResponse{JoinResponse: wire.JoinResponse{
@@ -296,17 +195,17 @@ func (g *Gate) join(r *http.Request, body []byte) (any, error) {
 			res.DataKeys = string(g.cfg.Keys.Keys().Encode())
 		}
 	}
-	return res, nil
+	return &res, nil
 }
 
 func bearer(r *http.Request) (pki.Token, error) {
 	text, ok := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
 	if !ok {
-		return pki.Token{}, refuse(http.StatusUnauthorized, "a join needs a token")
+		return pki.Token{}, rpc.Errorf(http.StatusUnauthorized, "a join needs a token")
 	}
 	token, err := pki.ParseToken(text)
 	if err != nil {
-		return token, refuse(http.StatusUnauthorized, "%v", err)
+		return token, rpc.Errorf(http.StatusUnauthorized, "%v", err)
 	}
 	return token, nil
 }
@@ -315,10 +214,10 @@ func bearer(r *http.Request) (pki.Token, error) {
 // key.
 func (g *Gate) admitServer(req wire.JoinRequest) error {
 	if !consensus.IsServerID(req.ID, req.Name) {
-		return refuse(http.StatusBadRequest, "server ID %q must be the name %q, a dash and eight hexadecimal digits", req.ID, req.Name)
+		return rpc.Errorf(http.StatusBadRequest, "server ID %q must be the name %q, a dash and eight hexadecimal digits", req.ID, req.Name)
 	}
 	if _, _, err := net.SplitHostPort(req.Address); err != nil {
-		return refuse(http.StatusBadRequest, "server address %q: %v", req.Address, err)
+		return rpc.Errorf(http.StatusBadRequest, "server address %q: %v", req.Address, err)
 	}
 	return g.checkPlace(wire.Server{ID: req.ID, Name: req.Name, Address: req.Address})
 }
@@ -331,32 +230,27 @@ func (g *Gate) checkPlace(s wire.Server) error {
 		case consensus.ServerName(m.ID) == s.Name && m.Address == s.Address:
 			// This machine was rebuilt. The leader checks that.
 		case consensus.ServerName(m.ID) == s.Name:
-			return refuse(http.StatusConflict, "the server name %q is in use by %s at %s: choose another --name, or remove that server first if it is permanently lost: sheepctl cluster remove %s --server-only", s.Name, m.ID, m.Address, m.ID)
+			return rpc.Errorf(http.StatusConflict, "the server name %q is in use by %s at %s: choose another --name, or remove that server "+
+				"first if it is permanently lost: sheepctl cluster remove %s --server-only", s.Name, m.ID, m.Address, m.ID)
 		case m.Address == s.Address && g.isMember(s.ID):
 			// This server has moved, and the other one may have moved, too. The leader
 			// checks that.
 		case m.Address == s.Address:
-			return refuse(http.StatusConflict, "the address %s is in use by server %s: choose another --advertise, or remove that server first if it is permanently lost: sheepctl cluster remove %s --server-only", s.Address, m.ID, m.ID)
+			return rpc.Errorf(http.StatusConflict, "the address %s is in use by server %s: choose another --advertise, or remove that server "+
+				"first if it is permanently lost: sheepctl cluster remove %s --server-only", s.Address, m.ID, m.ID)
 		}
 	}
 	return nil
 }
 
 // member is the second step of a server.
-func (g *Gate) member(r *http.Request, body []byte) (any, error) {
-	id, err := g.caller(r, pki.RoleServer)
-	if err != nil {
-		return nil, err
-	}
-	var s wire.Server
-	if err := json.Unmarshal(body, &s); err != nil {
-		return nil, refuse(http.StatusBadRequest, "malformed member: %v", err)
-	}
-	if s.ID != id.Name || consensus.ServerName(s.ID) != s.Name {
-		return nil, refuse(http.StatusForbidden, "the certificate belongs to server %q, not to %q (%q)", id.Name, s.ID, s.Name)
+func (g *Gate) member(r *http.Request, s wire.Server) (*wire.ServerList, error) {
+	id := routes.Caller(r)
+	if s.ID != id || consensus.ServerName(s.ID) != s.Name {
+		return nil, rpc.Errorf(http.StatusForbidden, "the certificate belongs to server %q, not to %q (%q)", id, s.ID, s.Name)
 	}
 	if _, _, err := net.SplitHostPort(s.Address); err != nil {
-		return nil, refuse(http.StatusBadRequest, "server address %q: %v", s.Address, err)
+		return nil, rpc.Errorf(http.StatusBadRequest, "server address %q: %v", s.Address, err)
 	}
 	record, err := ReadCARecord(g.cfg.Store.View())
 	if err != nil {
@@ -369,76 +263,43 @@ func (g *Gate) member(r *http.Request, body []byte) (any, error) {
 	if err := g.ask(r.Context(), pathMember, s); err != nil {
 		return nil, err
 	}
-	return wire.ServerList{Servers: g.cfg.Cluster.Servers()}, nil
-}
-
-// mayRenew refuses callers without an agent's certificate. Its dates do not count: the handshake
-// has proved the key, and renew checks that the machine is still a member.
-func (g *Gate) mayRenew(r *http.Request) error {
-	_, err := callerOf(g.undated, r, pki.RoleAgent)
-	return err
+	return &wire.ServerList{Servers: g.cfg.Cluster.Servers()}, nil
 }
 
 // renew gives an agent a new certificate for the key that it has.
-func (g *Gate) renew(r *http.Request, body []byte) (any, error) {
-	id, err := callerOf(g.undated, r, pki.RoleAgent)
-	if err != nil {
-		return nil, err
-	}
-	var req wire.RenewRequest
-	if err := json.Unmarshal(body, &req); err != nil {
-		return nil, refuse(http.StatusBadRequest, "malformed renewal: %v", err)
-	}
+func (g *Gate) renew(r *http.Request, req wire.RenewRequest) (*wire.RenewResponse, error) {
+	node := routes.Caller(r)
 	csr, err := pki.ParseCSR([]byte(req.CSR))
 	if err != nil {
-		return nil, refuse(http.StatusBadRequest, "%v", err)
+		return nil, rpc.Errorf(http.StatusBadRequest, "%v", err)
 	}
 	hash, err := pki.KeyHash(csr.PublicKey)
 	if err != nil {
-		return nil, refuse(http.StatusBadRequest, "%v", err)
+		return nil, rpc.Errorf(http.StatusBadRequest, "%v", err)
 	}
 	if hash != pki.CertKeyHash(r.TLS.PeerCertificates[0]) {
-		return nil, refuse(http.StatusForbidden, "a renewal must use the same key; a new key requires a join token")
+		return nil, rpc.Errorf(http.StatusForbidden, "a renewal must use the same key; a new key requires a join token")
 	}
 	if err := g.cfg.Cluster.ReadIndex(r.Context()); err != nil {
 		return nil, fmt.Errorf("the cluster is unavailable: %w", err)
 	}
 	view := g.cfg.Store.View()
-	if err := CheckNodeKey(view, id.Name, hash); err != nil {
-		return nil, refuse(http.StatusForbidden, "%v", err)
+	if err := CheckNodeKey(view, node, hash); err != nil {
+		return nil, rpc.Errorf(http.StatusForbidden, "%v", err)
 	}
 	ca := g.cfg.CA.Snapshot()
-	if view.Get(nodeReservation(id.Name)) == nil && !ca.Signed(r.TLS.PeerCertificates[0]) {
-		return nil, refuse(http.StatusForbidden, "the cluster has no record of the key of node %q: this machine needs a join token", id.Name)
+	if view.Get(nodeReservation(node)) == nil && !ca.Signed(r.TLS.PeerCertificates[0]) {
+		return nil, rpc.Errorf(http.StatusForbidden, "the cluster has no record of the key of node %q: this machine needs a join token", node)
 	}
 	// Earlier releases did not revoke the key of a deleted Node.
-	if view.Get(fsm.Key{Resource: "nodes", Name: id.Name}) == nil {
-		if _, holder, err := readHolder(view, id.Name); err != nil || g.cfg.Cluster.Now().Sub(holder.Time).Abs() >= claimGrace {
-			return nil, refuse(http.StatusForbidden, "there is no Node %q: this machine needs a join token", id.Name)
+	if view.Get(fsm.Key{Resource: "nodes", Name: node}) == nil {
+		if _, holder, err := readHolder(view, node); err != nil || g.cfg.Cluster.Now().Sub(holder.Time).Abs() >= claimGrace {
+			return nil, rpc.Errorf(http.StatusForbidden, "there is no Node %q: this machine needs a join token", node)
 		}
 	}
-	cert, err := ca.IssueCSR([]byte(req.CSR), pki.Request{Role: pki.RoleAgent, Name: id.Name, TTL: g.cfg.CertificateTTL}, g.cfg.Cluster.Now())
+	cert, err := ca.IssueCSR([]byte(req.CSR), pki.Request{Role: pki.RoleAgent, Name: node, TTL: g.cfg.CertificateTTL}, g.cfg.Cluster.Now())
 	if err != nil {
-		return nil, refuse(http.StatusBadRequest, "%v", err)
+		return nil, rpc.Errorf(http.StatusBadRequest, "%v", err)
 	}
-	return wire.RenewResponse{Certificate: string(cert), CA: string(ca.CertPEM()), Servers: g.cfg.Cluster.Servers()}, nil
-}
-
-// caller is who the connection's certificate stands for.
-func (g *Gate) caller(r *http.Request, role pki.Role) (pki.Identity, error) {
-	return callerOf(g.verifier, r, role)
-}
-
-func callerOf(verifier *pki.Verifier, r *http.Request, role pki.Role) (pki.Identity, error) {
-	if r.TLS == nil {
-		return pki.Identity{}, refuse(http.StatusUnauthorized, "%v", pki.ErrNoCertificate)
-	}
-	id, err := verifier.Verify(r.TLS.PeerCertificates, role)
-	switch {
-	case errors.Is(err, pki.ErrWrongRole):
-		return id, refuse(http.StatusForbidden, "%v", err)
-	case err != nil:
-		return id, refuse(http.StatusUnauthorized, "%v", err)
-	}
-	return id, nil
+	return &wire.RenewResponse{Certificate: string(cert), CA: string(ca.CertPEM()), Servers: g.cfg.Cluster.Servers()}, nil
 }

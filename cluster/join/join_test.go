@@ -26,6 +26,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/consensus"
+	"github.com/shepherd-project/shepherd/cluster/internal/routes"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/pki/pkitest"
 	"github.com/shepherd-project/shepherd/cluster/port"
@@ -136,7 +137,7 @@ func newDoorOn(t *testing.T, l net.Listener) *door {
 		t.Fatal(err)
 	}
 	d.solo.gate = gate
-	mux := http.NewServeMux()
+	mux := routes.NewMux(gate.Guards())
 	gate.Register(mux)
 	srv := &http.Server{Handler: mux}
 	port.TendClients(srv, time.Now, func(*http.Request) (string, bool) { return "", false })

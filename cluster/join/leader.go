@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 	"github.com/shepherd-project/shepherd/cluster/consensus"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -68,11 +69,7 @@ func (g *Gate) askFor(ctx context.Context, path string, question any) ([]byte, e
 		return nil, errors.New("forward to the leader: no leader is elected")
 	}
 	if res.Status != http.StatusOK {
-		var e wire.Error
-		if err := json.Unmarshal(res.Body, &e); err != nil || e.Message == "" {
-			e.Message = fmt.Sprintf("the leader responded with status %d", res.Status)
-		}
-		return nil, &refused{res.Status, e.Message}
+		return nil, rpc.Errorf(res.Status, "%s", rpc.LeaderMessage(res))
 	}
 	return res.Body, nil
 }
@@ -122,9 +119,8 @@ func (g *Gate) decide(ctx context.Context, planner func(*fsm.View) (change, erro
 }
 
 func (g *Gate) failure(err error) *wire.Response {
-	var r *refused
-	if errors.As(err, &r) {
-		return wire.Refusal(r.status, r.reason)
+	if refusal, ok := errors.AsType[*rpc.StatusError](err); ok {
+		return wire.Refusal(refusal.Status, refusal.Error())
 	}
 	g.logger.Error("a request between servers failed", "error", err)
 	return wire.Refusal(http.StatusInternalServerError, err.Error())

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/uuid"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -171,11 +172,14 @@ func planClaim(view *fsm.View, claim nodeClaim, now time.Time) (change, error) {
 	case err != nil || holder.KeyHash == claim.KeyHash:
 		return change{}, err
 	case held && view.Get(node) != nil:
-		return change{}, refuse(http.StatusConflict, "%v: choose another --node-name for this machine, or delete the Node %q first if its machine is permanently lost", ErrNodeName, claim.Node)
+		return change{}, rpc.Errorf(http.StatusConflict, "%v: choose another --node-name for this machine, or delete the Node %q first if "+
+			"its machine is permanently lost", ErrNodeName, claim.Node)
 	case slices.Contains(holder.Revoked, claim.KeyHash):
-		return change{}, refuse(http.StatusForbidden, "%v when the Node %q was deleted, so it needs a new key: upgrade its agent, or remove agent.key and agent.crt from the directory agent in its data directory", ErrRevoked, claim.Node)
+		return change{}, rpc.Errorf(http.StatusForbidden, "%v when the Node %q was deleted, so it needs a new key: upgrade its agent, or "+
+			"remove agent.key and agent.crt from the directory agent in its data directory", ErrRevoked, claim.Node)
 	case held && now.Sub(holder.Time).Abs() < claimGrace: // a wrong clock may have left a time in the future
-		return change{}, refuse(http.StatusConflict, "%v: it joined a moment ago; choose another --node-name, or wait until %s if that machine is permanently lost",
+		return change{}, rpc.Errorf(http.StatusConflict, "%v: it joined a moment ago; choose another --node-name, or wait until %s if "+
+			"that machine is permanently lost",
 			ErrNodeName, holder.Time.Add(claimGrace).Format(time.RFC3339))
 	}
 	c, err := writeHolder(claim.Node, o, nodeHolder{Version: 1, KeyHash: claim.KeyHash, Time: now.UTC(), Revoked: holder.Revoked})

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -27,11 +28,7 @@ type Reassignment struct {
 	KeyHash string `json:"keyHash"`
 }
 
-func (g *Gate) reassignNode(r *http.Request, body []byte) (any, error) {
-	var to Reassignment
-	if err := json.Unmarshal(body, &to); err != nil {
-		return nil, refuse(http.StatusBadRequest, "malformed request: %v", err)
-	}
+func (g *Gate) reassignNode(r *http.Request, to Reassignment) (struct{}, error) {
 	return struct{}{}, g.ask(r.Context(), pathReassign, to)
 }
 
@@ -53,7 +50,7 @@ func planReassignment(view *fsm.View, to Reassignment, now time.Time) (change, e
 	case err != nil || holder.KeyHash == to.KeyHash:
 		return change{}, err
 	case holder.KeyHash == noKey || slices.Contains(holder.Revoked, to.KeyHash):
-		return change{}, refuse(http.StatusForbidden, "%v when the Node %q was deleted", ErrRevoked, to.Node)
+		return change{}, rpc.Errorf(http.StatusForbidden, "%v when the Node %q was deleted", ErrRevoked, to.Node)
 	}
 	return writeHolder(to.Node, o, nodeHolder{Version: 1, KeyHash: to.KeyHash, Time: now.UTC(), Revoked: holder.Revoked})
 }

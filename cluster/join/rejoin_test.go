@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/shepherd-project/shepherd/cluster/internal/routes"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -18,9 +19,8 @@ func TestRevokedAgentNeedsATokenAndANewKey(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer home.Close()
-	front, mux := openPort(d.Authority), http.NewServeMux()
+	front, mux := openPort(d.Authority), routes.NewMux(d.solo.gate.Guards())
 	d.solo.gate.Register(mux)
-	mux.Handle("POST "+PathCredential, d.solo.gate.CredentialHandler())
 	go http.Serve(front.API(), mux) // ends with the port
 	j, token := &Client{Servers: []string{front.Addr().String()}}, d.token(pki.RoleAgent)
 	if err := errors.Join(home.Join(t.Context(), j, token, "w1", "v1"), home.CheckKey(t.Context(), j)); err != nil {

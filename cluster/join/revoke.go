@@ -9,6 +9,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/base/datadir"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -23,20 +24,14 @@ type tokenRevocation struct {
 
 // rotateToken handles an administrator's request, on any server. The other servers
 // notice by themselves that their tokens are gone, and make new ones.
-func (g *Gate) rotateToken(r *http.Request, body []byte) (any, error) {
-	if _, err := g.caller(r, pki.RoleAdmin); err != nil {
-		return nil, err
-	}
-	var req wire.RotateTokenRequest
-	if err := json.Unmarshal(body, &req); err != nil {
-		return nil, refuse(http.StatusBadRequest, "malformed request: %v", err)
-	}
+func (g *Gate) rotateToken(r *http.Request, req wire.RotateTokenRequest) (*wire.RotateTokenResponse, error) {
 	roles := tokenRoles
 	if req.Role != "" {
 		roles = []pki.Role{pki.Role(req.Role)}
 	}
 	if !slices.Contains(tokenRoles, roles[0]) {
-		return nil, refuse(http.StatusBadRequest, "there are no tokens for the role %q: it must be agent or server, or left out for both", req.Role)
+		return nil, rpc.Errorf(http.StatusBadRequest, "there are no tokens for the role %q: it must be agent or server, or left out for both",
+			req.Role)
 	}
 	if err := g.cfg.Cluster.ReadIndex(r.Context()); err != nil {
 		return nil, fmt.Errorf("no token was changed: %w", err)
@@ -52,7 +47,7 @@ func (g *Gate) rotateToken(r *http.Request, body []byte) (any, error) {
 		res.Files = append(res.Files, TokenPath(datadir.Display(g.cfg.DataDir), role))
 	}
 	g.logger.Info("join tokens were revoked", "roles", roles)
-	return res, nil
+	return &res, nil
 }
 
 // revokeTokens is the leader's half.

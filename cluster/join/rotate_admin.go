@@ -13,6 +13,7 @@ import (
 	"k8s.io/client-go/util/keyutil"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -52,18 +53,14 @@ func AdminGeneration(view *fsm.View) string {
 // checkRotation refuses a revoked caller.
 func checkRotation(view *fsm.View, caller pki.AdminCredential) error {
 	if !caller.ValidIn(AdminGeneration(view)) {
-		return refuse(http.StatusUnauthorized, "%v", ErrAdminRevoked)
+		return rpc.Errorf(http.StatusUnauthorized, "%v", ErrAdminRevoked)
 	}
 	return nil
 }
 
 // issueAdmin is step 1. It takes the generation from the view in which the caller is valid, or a
 // request that races with a rotation could get a certificate that outlives it.
-func (g *Gate) issueAdmin(r *http.Request, body []byte) (any, error) {
-	var req wire.RenewRequest
-	if err := json.Unmarshal(body, &req); err != nil {
-		return nil, refuse(http.StatusBadRequest, "malformed request: %v", err)
-	}
+func (g *Gate) issueAdmin(r *http.Request, req wire.RenewRequest) (*wire.RenewResponse, error) {
 	if err := g.cfg.Cluster.ReadIndex(r.Context()); err != nil {
 		return nil, fmt.Errorf("the cluster is unavailable: %w", err)
 	}
@@ -80,9 +77,9 @@ func (g *Gate) issueAdmin(r *http.Request, body []byte) (any, error) {
 	issue := pki.Request{Role: pki.RoleAdmin, Name: pki.AdminUser, Generation: AdminGeneration(view), TTL: g.cfg.CertificateTTL}
 	cert, err := ca.IssueCSR([]byte(req.CSR), issue, g.cfg.Cluster.Now())
 	if err != nil {
-		return nil, refuse(http.StatusBadRequest, "%v", err)
+		return nil, rpc.Errorf(http.StatusBadRequest, "%v", err)
 	}
-	return wire.RenewResponse{Certificate: string(cert)}, nil
+	return &wire.RenewResponse{Certificate: string(cert)}, nil
 }
 
 // IssueAdmin is the caller's half of step 1. It draws a key, and has it certified by a request through post.
@@ -104,7 +101,7 @@ func IssueAdmin(ctx context.Context, post func(ctx context.Context, path string,
 }
 
 // rotateAdmin is step 3.
-func (g *Gate) rotateAdmin(r *http.Request, _ []byte) (any, error) {
+func (g *Gate) rotateAdmin(r *http.Request) (struct{}, error) {
 	return struct{}{}, g.ask(r.Context(), pathGeneration, pki.AdminCredentialOf(r.TLS.PeerCertificates[0]))
 }
 

@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/uuid"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -91,11 +92,7 @@ func (g *Gate) currentCARecord(ctx context.Context) (*fsm.View, CARecord, error)
 }
 
 // rotateCA serves PathRotateCA, on any server.
-func (g *Gate) rotateCA(r *http.Request, body []byte) (any, error) {
-	var req CARequest
-	if err := json.Unmarshal(body, &req); err != nil {
-		return nil, refuse(http.StatusBadRequest, "malformed request: %v", err)
-	}
+func (g *Gate) rotateCA(r *http.Request, req CARequest) (*CAStatus, error) {
 	view, record, err := g.currentCARecord(r.Context())
 	if err != nil {
 		return nil, err
@@ -116,15 +113,15 @@ func (g *Gate) rotateCA(r *http.Request, body []byte) (any, error) {
 	status.Phase, status.Stage = record.Phase, record.Stage()
 	status.Bundle, status.Bridge, status.Renewed = string(ca.BundlePEM()), ca.HasBridge(), ca.Signed(caller)
 	if req.Leave != record.Stage() || len(status.Waiting) > 0 {
-		return status, nil
+		return &status, nil
 	}
 
 	var next CARecord
 	switch {
 	case len(status.Outdated) > 0:
-		return nil, refuse(http.StatusForbidden, "%v", outdatedError(status.Outdated))
+		return nil, rpc.Errorf(http.StatusForbidden, "%v", outdatedError(status.Outdated))
 	case !status.Renewed: // the next phase would lock the caller out
-		return nil, refuse(http.StatusConflict, "your certificate is from the old CA; renew it first")
+		return nil, rpc.Errorf(http.StatusConflict, "your certificate is from the old CA; renew it first")
 	case record.Phase == CADone:
 		admins := append(e.adminKeys, pki.AdminCredentialOf(caller).Key)
 		next, err = beginCA(record, ca, e.certificates, admins, g.cfg.Cluster.Now())
@@ -134,7 +131,7 @@ func (g *Gate) rotateCA(r *http.Request, body []byte) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return status, g.ask(r.Context(), pathCARecord, caChange{record.revision, next})
+	return &status, g.ask(r.Context(), pathCARecord, caChange{record.revision, next})
 }
 
 // storeCARecord is the leader's half. A request for another revision is a second copy, or has lost a race.
@@ -181,7 +178,7 @@ func checkJoinsOpen(record CARecord) error {
 	if record.Phase == CADone {
 		return nil
 	}
-	return refuse(http.StatusServiceUnavailable,
+	return rpc.Errorf(http.StatusServiceUnavailable,
 		"no machine can join while the cluster's CA is replaced: complete that with `sheepctl cluster rotate-ca`")
 }
 
@@ -191,6 +188,6 @@ func checkAdminKey(view *fsm.View, caller pki.AdminCredential) error {
 	if err != nil || slices.Contains(record.Admins, caller.Key) {
 		return err
 	}
-	return refuse(http.StatusForbidden, "the cluster's CA is being replaced, and this kubeconfig has not begun that: "+
+	return rpc.Errorf(http.StatusForbidden, "the cluster's CA is being replaced, and this kubeconfig has not begun that: "+
 		"copy %s from a server, and run the command with it", KubeconfigFile)
 }

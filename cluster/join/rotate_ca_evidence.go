@@ -121,7 +121,7 @@ func (g *Gate) gatherServers(ctx context.Context, e *evidence, record CARecord, 
 }
 
 // ownCA serves pathServerCA.
-func (g *Gate) ownCA(*http.Request, []byte) (any, error) { return g.describeOwnCA(), nil }
+func (g *Gate) ownCA(*http.Request) (ServerCA, error) { return g.describeOwnCA(), nil }
 
 func (g *Gate) describeOwnCA() ServerCA {
 	own := g.cfg.OwnCA()

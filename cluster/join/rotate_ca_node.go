@@ -13,6 +13,8 @@ import (
 	"github.com/shepherd-project/shepherd/api/base/backoff"
 	"github.com/shepherd-project/shepherd/api/base/lasterror"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
+	"github.com/shepherd-project/shepherd/cluster/internal/routes"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -62,30 +64,23 @@ type nodeConfirmation struct {
 }
 
 // followNode serves pathNodeCA.
-func (g *Gate) followNode(r *http.Request, body []byte) (any, error) {
-	id, err := callerOf(g.undated, r, pki.RoleAgent)
-	if err != nil {
-		return nil, err
-	}
-	var confirmed nodeCA
-	if err := json.Unmarshal(body, &confirmed); err != nil {
-		return nil, refuse(http.StatusBadRequest, "malformed request: %v", err)
-	}
+func (g *Gate) followNode(r *http.Request, confirmed nodeCA) (*nodeCAStep, error) {
+	node := routes.Caller(r)
 	view, record, err := g.currentCARecord(r.Context())
 	if err != nil {
 		return nil, err
 	}
-	claim := nodeClaim{Node: id.Name, KeyHash: pki.CertKeyHash(r.TLS.PeerCertificates[0])}
+	claim := nodeClaim{Node: node, KeyHash: pki.CertKeyHash(r.TLS.PeerCertificates[0])}
 	if err := CheckNodeKey(view, claim.Node, claim.KeyHash); err != nil {
-		return nil, refuse(http.StatusForbidden, "%v", err)
+		return nil, rpc.Errorf(http.StatusForbidden, "%v", err)
 	}
-	if record.Phase == CADone && IsLeftOut(view, id.Name) { // it has joined again, or its certificate would be refused
+	if record.Phase == CADone && IsLeftOut(view, node) { // it has joined again, or its certificate would be refused
 		confirmed = nodeCA{Stage: record.Stage()}
 	}
 	if confirmed.Stage == record.Stage() {
 		err = g.ask(r.Context(), pathNodeCAStore, nodeConfirmation{claim, confirmed})
 	}
-	return nodeCAStep{Phase: record.Phase, Stage: record.Stage(), Trust: record.Trust}, err
+	return &nodeCAStep{Phase: record.Phase, Stage: record.Stage(), Trust: record.Trust}, err
 }
 
 // storeNodeCA is the leader's half. It drops a late copy for an earlier stage.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/consensus"
+	"github.com/shepherd-project/shepherd/cluster/internal/routes"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/seal"
 	"github.com/shepherd-project/shepherd/cluster/storage"
@@ -47,13 +48,10 @@ func (e *SupersededError) Error() string {
 
 // supersession answers pathSupersession. This server's own state is enough for that: servers
 // are marked as left behind only while it is stopped, and the marks stay for good.
-func (g *Gate) supersession(r *http.Request, _ []byte) (any, error) {
-	id, err := g.caller(r, pki.RoleServer)
-	if err != nil {
-		return nil, err
-	}
+func (g *Gate) supersession(r *http.Request) (supersession, error) {
+	id := routes.Caller(r)
 	v := g.cfg.Store.View()
-	return supersession{Superseded: consensus.Superseded(v, id.Name), Epoch: v.Epoch(), Cluster: g.cfg.Cluster.Servers()}, nil
+	return supersession{Superseded: consensus.Superseded(v, id), Epoch: v.Epoch(), Cluster: g.cfg.Cluster.Servers()}, nil
 }
 
 // CheckSuperseded asks the other servers once whether the cluster went on without this

@@ -12,11 +12,13 @@ import (
 	"slices"
 	"time"
 
+	"k8s.io/apimachinery/pkg/util/uuid"
+
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 	"github.com/shepherd-project/shepherd/cluster/consensus"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/fsm"
-	"k8s.io/apimachinery/pkg/util/uuid"
 )
 
 // DefaultTokenTTL is how long a token lets machines join. After half of that time, a
@@ -168,7 +170,7 @@ func (g *Gate) keepToken(ctx context.Context, body []byte) *wire.Response {
 			if string(o.Data) == string(data) {
 				return change{}, nil // it is stored already: this is a second copy of the request
 			}
-			return change{}, refuse(http.StatusConflict, "token ID %s is taken", reg.ID)
+			return change{}, rpc.Errorf(http.StatusConflict, "token ID %s is taken", reg.ID)
 		}
 		p := change{pre: []fsm.Precondition{{Key: key, Absent: true}}, ops: []fsm.Op{{Verb: fsm.Create, Key: key, UID: string(uuid.NewUUID()), Data: data}}}
 		for o := range view.List(pki.TokenResource, "") {

@@ -21,6 +21,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/internal/routes"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/port"
 	"github.com/shepherd-project/shepherd/cluster/simnet"
@@ -148,8 +149,9 @@ func (c *oldCluster) serve(s *oldServer) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	mux := http.NewServeMux()
-	s.gate.Register(mux)
+	mux, own := http.NewServeMux(), routes.NewMux(s.gate.Guards())
+	s.gate.Register(own)
+	mux.Handle(wire.PathPrefix, own)
 	mux.HandleFunc("GET /who", func(w http.ResponseWriter, r *http.Request) {
 		id, err := s.verifier.Verify(r.TLS.PeerCertificates, pki.RoleAgent, pki.RoleAdmin)
 		if err != nil {

@@ -2,8 +2,6 @@ package port
 
 import (
 	"context"
-	"errors"
-	"io"
 	"net"
 	"net/http"
 	"time"
@@ -12,13 +10,9 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/pki"
 )
 
-const (
-	// maxNodeRequests is how many requests the agent of one node may have in flight,
-	// watches included.
-	maxNodeRequests = 1024
-	// BodyPatience is the read timeout of a small request body.
-	BodyPatience = 10 * time.Second
-)
+// maxNodeRequests is how many requests the agent of one node may have in flight,
+// watches included.
+const maxNodeRequests = 1024
 
 type connInfoKey struct{}
 
@@ -105,20 +99,4 @@ func (v *connInfo) mustReconnect(r *http.Request, now time.Time) bool {
 	cert := r.TLS.PeerCertificates[0]
 	due := cert.NotAfter.Add(-cert.NotAfter.Sub(cert.NotBefore) / 4)
 	return now.After(due) && v.opened.Before(due)
-}
-
-// ReadBody reads a small body, which has to arrive within BodyPatience.
-func ReadBody(w http.ResponseWriter, r *http.Request, limit int64) ([]byte, error) {
-	control := http.NewResponseController(w)
-	if err := control.SetReadDeadline(time.Now().Add(BodyPatience)); err != nil && !errors.Is(err, http.ErrNotSupported) {
-		return nil, err
-	}
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, limit))
-	if err != nil {
-		return nil, err
-	}
-	if err := control.SetReadDeadline(time.Time{}); err != nil && !errors.Is(err, http.ErrNotSupported) {
-		return nil, err
-	}
-	return body, nil
 }

@@ -10,11 +10,8 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/base/backoff"
-	"github.com/shepherd-project/shepherd/api/ingress/siteprobe"
 	"github.com/shepherd-project/shepherd/api/wire"
-	"github.com/shepherd-project/shepherd/cluster/backup"
-	"github.com/shepherd-project/shepherd/cluster/health/findings"
-	"github.com/shepherd-project/shepherd/cluster/health/history"
+	"github.com/shepherd-project/shepherd/cluster/internal/routes"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -136,13 +133,7 @@ func (srv *instance) checkAdmin(r *http.Request, credential pki.AdminCredential)
 // managesCluster reports whether a path is about members, keys or backups. It leaves out those of
 // Shepherd's own paths that must respond at once without a leader.
 func managesCluster(path string) bool {
-	switch path {
-	case wire.PathStatus, wire.PathDiagnosis, wire.PathServers, wire.PathMeet, findings.Path, backup.PathReport:
-		return false
-	case siteprobe.BackendPath, history.Path:
-		return false
-	}
-	return strings.HasPrefix(path, wire.PathPrefix) && !strings.HasPrefix(path, wire.PathFaults)
+	return strings.HasPrefix(path, wire.PathPrefix) && !routes.For(path).Leaderless
 }
 
 // confirmAdmin makes the check after a read index.
@@ -220,23 +211,16 @@ func (srv *instance) followRotation() error {
 }
 
 // serveRotation responds once this server has followed every rotation so far.
-func (srv *instance) serveRotation(w http.ResponseWriter, r *http.Request) {
-	if !srv.isAdmin(r) {
-		http.Error(w, "an administrator certificate is required", http.StatusUnauthorized)
-		return
-	}
+func (srv *instance) serveRotation(r *http.Request) (struct{}, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), renewalTimeout)
 	defer cancel()
 	if err := srv.node.ReadIndex(ctx); err != nil {
-		unavailable(w, err)
-		return
+		return struct{}{}, err
 	}
 	for *srv.savedGeneration.Load() != join.AdminGeneration(srv.store.View()) {
 		if !backoff.Sleep(ctx, renewalPoll) {
-			unavailable(w, fmt.Errorf("it has not renewed its %s; its log says why", join.KubeconfigFile))
-			return
+			return struct{}{}, fmt.Errorf("it has not renewed its %s; its log says why", join.KubeconfigFile)
 		}
 	}
-	w.Header().Set("Content-Type", "application/json")
-	_, _ = w.Write([]byte("{}")) // if it fails, the client has gone
+	return struct{}{}, nil
 }

@@ -9,6 +9,8 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/apiserver"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
+	"github.com/shepherd-project/shepherd/cluster/internal/routes"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/agentrelay"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/serverlist"
 )
@@ -44,14 +46,12 @@ func (srv *instance) newServerList() *serverlist.Keeper {
 }
 
 // serveServers gives an agent's request to the keeper. An administrator needs the list also without a leader.
-func (srv *instance) serveServers(others http.Handler) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		if node, isAgent := srv.agentOf(r); isAgent {
-			srv.serverList.ServeAgent(w, r, node)
-		} else {
-			others.ServeHTTP(w, r)
-		}
+func (srv *instance) serveServers(w http.ResponseWriter, r *http.Request) error {
+	if node := routes.Caller(r); node != "" {
+		srv.serverList.ServeAgent(w, r, node)
+		return nil
 	}
+	return rpc.Respond(w, http.StatusOK, wire.ServerList{Servers: srv.node.Servers()})
 }
 
 // reachesAgent reports whether a node's agent responds on its connection to a member.

@@ -17,7 +17,6 @@ import (
 	"github.com/shepherd-project/shepherd/api/apiserver/token"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
-	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cluster/health"
 	"github.com/shepherd-project/shepherd/cluster/health/dashboard"
 	"github.com/shepherd-project/shepherd/cluster/health/history"
@@ -26,7 +25,6 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/internal/task"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/port"
-	"github.com/shepherd-project/shepherd/cluster/server/internal/repair"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/serverlist"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -58,14 +56,13 @@ func (srv *instance) handleForwarded(ctx context.Context, req *wire.Request) *wi
 }
 
 func (srv *instance) startAPI() (err error) {
-	own, cfg := http.NewServeMux(), srv.cfg.API
+	cfg := srv.cfg.API
 	srv.serverList = srv.newServerList()
 	srv.decoder = resource.NewDecoder(cfg.DecoderBytes)
 	srv.gate, err = join.NewGate(join.GateConfig{
 		CA: srv.home.CA, Keys: srv.home.Keys, Store: srv.store, Cluster: srv.node, Name: srv.home.Name(), DataDir: srv.cfg.DataDir,
 		CertificateTTL: srv.cfg.CertificateTTL, TokenTTL: srv.cfg.TokenTTL, Agents: srv.serverList, Logger: srv.logger,
-		IsAdministrator: srv.isAdmin,
-		OwnCA:           srv.describeCA, Source: srv.home.Server, Dial: srv.cfg.Dial, Decoder: srv.decoder,
+		OwnCA: srv.describeCA, Source: srv.home.Server, Dial: srv.cfg.Dial, Decoder: srv.decoder,
 	})
 	if err != nil {
 		return err
@@ -96,14 +93,15 @@ func (srv *instance) startAPI() (err error) {
 	cfg.CheckSite = srv.monitor.CheckSite
 	cfg.NodeUsage = srv.monitor.NodeUsage
 	cfg.EarlierServer = srv.monitor.EarlierServer
-	if err := srv.newNotify(own); err != nil {
+	if err := srv.newNotify(); err != nil {
 		return err
 	}
 	if err := srv.newRecorder(); err != nil {
 		return err
 	}
 	cfg.Reports = health.Reports(srv.monitor, srv.recorder)
-	cfg.Paths, cfg.PauseReads = srv.rbacPaths(), port.PauseReads
+	own := srv.ownRoutes()
+	cfg.Paths, cfg.PauseReads = srv.rbacPaths(own), port.PauseReads
 	if err := srv.deriveKeys(); err != nil {
 		return err
 	}
@@ -112,17 +110,7 @@ func (srv *instance) startAPI() (err error) {
 		return err
 	}
 	srv.forwards.Store(&forwards{node: srv.node, gate: srv.gate, api: srv.api})
-	members := srv.node.Handler()
-	own.Handle("/", members)
-	own.HandleFunc("GET "+wire.PathServers, srv.serveServers(members))
-	srv.gate.Register(own)
-	own.Handle("GET "+repair.Path, srv.repairSource())
-	srv.backupService.Register(own)
-	own.HandleFunc("GET "+backup.Path, srv.api.ExportHandler(srv.serveExport))
-	own.Handle("POST "+join.PathCredential, srv.gate.CredentialHandler())
-	own.HandleFunc("GET "+wire.PathDiagnosis, srv.serveDiagnosis)
-	own.HandleFunc("GET "+join.PathRotateAdmin, srv.serveRotation)
-	routes := split(srv.byRBAC(srv.admitAdministrators(own)), dashboard.Handler(srv.api))
+	routes := split(srv.dispatch(own), dashboard.Handler(srv.api))
 	srv.http = &http.Server{
 		Handler:             srv.dated(srv.sendAway(routes)),
 		ReadHeaderTimeout:   10 * time.Second,

@@ -10,8 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/apiserver/audit"
-	"github.com/shepherd-project/shepherd/api/wire"
-	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cluster/internal/routes"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 )
 
@@ -30,8 +29,7 @@ func (srv *instance) audited(own http.Handler) http.Handler {
 		user := userOf(r)
 		hasAdminCertificate := known && id.Role == pki.RoleAdmin
 		changes := (user.isAdministrator || hasAdminCertificate) && r.Method != http.MethodGet
-		reveals := r.URL.Path == backup.Path || r.URL.Path == backup.PathPassphrase || r.URL.Path == backup.PathFile
-		if !refused && !changes && !reveals && r.URL.Path != wire.PathJoin {
+		if !refused && !changes && !routes.For(r.URL.Path).Audited {
 			return
 		}
 		now := srv.now()

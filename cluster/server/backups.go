@@ -25,8 +25,9 @@ const newClusterFile = "new-cluster"
 
 // newBackups makes the parts for backups. They start once the API has.
 func (srv *instance) newBackups(agents *apiserver.Streams) (err error) {
-	srv.backups = &backup.Source{CA: srv.home.CA, Store: srv.store, Cluster: srv.node, Name: srv.home.Name(), Admin: srv.isAdmin, Logger: srv.logger.Named("backup")}
-	srv.backups.KeyHolder = srv.hasAdminCertificate
+	srv.backups = &backup.Source{
+		CA: srv.home.CA, Store: srv.store, Cluster: srv.node, Name: srv.home.Name(), Logger: srv.logger.Named("backup"),
+	}
 	if srv.cfg.Backups.Interval > 0 {
 		if srv.backupKeeper, err = srv.newBackupKeeper(); err != nil {
 			return err
@@ -34,7 +35,7 @@ func (srv *instance) newBackups(agents *apiserver.Streams) (err error) {
 	}
 	srv.backupService, err = backup.NewService(backup.ServiceConfig{
 		Source: srv.backups, Node: srv.node, Disk: srv.dataDisk(), Flags: srv.backupKeeper, Registerer: srv.registry,
-		Agent: srv.agentOf, DialAgent: agents.Dial, Decoder: srv.decoder,
+		KeyHolder: srv.hasAdminCertificate, DialAgent: agents.Dial, Decoder: srv.decoder,
 		CheckDir: func(dir string) error {
 			_, err := scheduleDir(srv.cfg.DataDir, dir).try(context.Background())
 			return err
@@ -88,22 +89,19 @@ func (srv *instance) followBackupSchedule(<-chan struct{}) {
 	})
 }
 
-// serveExport sends the state. One that is only compared does not count as a saved backup.
-func (srv *instance) serveExport(w http.ResponseWriter, r *http.Request) {
-	if r.URL.Query().Has(backup.QueryCompare) {
-		srv.backups.ServeHTTP(w, r)
-	} else {
-		srv.serveBackup(w, r)
+// serveExport sends the state, and records the time. One that is only compared does not count as a saved backup.
+// A transfer that breaks off does not return.
+func (srv *instance) serveExport(w http.ResponseWriter, r *http.Request) error {
+	if err := srv.backups.Send(w, r); err != nil {
+		return err
 	}
-}
-
-// serveBackupLink is for other servers, which may ask before this one has all its parts.
-func (srv *instance) serveBackupLink(w http.ResponseWriter, r *http.Request) {
-	if srv.forwards.Load() == nil {
-		http.Error(w, errUpkeep.Error(), http.StatusServiceUnavailable)
-		return
+	if r.Method != http.MethodGet || r.URL.Query().Has(backup.QueryCompare) {
+		return nil
 	}
-	srv.backupService.ServeLink(w, r)
+	if err := pki.WriteFile(filepath.Join(srv.cfg.DataDir, lastBackupFile), []byte(srv.cfg.Wall().UTC().Format(time.RFC3339))); err != nil {
+		srv.logger.Warn("the backup was sent, but sheepctl doctor will not know of it", "error", err)
+	}
+	return nil
 }
 
 // markNewCluster is called before a cluster is bootstrapped.

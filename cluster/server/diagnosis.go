@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"io/fs"
 	"net/http"
@@ -16,7 +15,6 @@ import (
 	"github.com/shepherd-project/shepherd/api/base/input"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/internal/repairlog"
-	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/storage"
 )
 
@@ -28,20 +26,9 @@ const (
 )
 
 // serveDiagnosis measures this server for `sheepctl doctor`. It needs no leader.
-func (srv *instance) serveDiagnosis(w http.ResponseWriter, r *http.Request) {
-	w.Header().Set("Content-Type", "application/json")
-	var response any = wire.Error{Message: "an administrator certificate is required"}
-	if srv.isAdmin(r) {
-		response = srv.diagnose()
-	} else {
-		w.WriteHeader(http.StatusUnauthorized)
-	}
-	if err := json.NewEncoder(w).Encode(response); err != nil {
-		srv.logger.Debug("send the diagnosis", "error", err)
-	}
+func (srv *instance) serveDiagnosis(*http.Request) (wire.ServerDiagnosis, error) {
+	return srv.describe(true), nil
 }
-
-func (srv *instance) diagnose() wire.ServerDiagnosis { return srv.describe(true) }
 
 // describe costs little unless it is thorough: then it times the disk, tries the inputs, and may read the program.
 func (srv *instance) describe(thorough bool) (d wire.ServerDiagnosis) {
@@ -93,18 +80,6 @@ func freeSpace(dir string) (m storage.Measurement, err error) {
 // goes on in the background then.
 func onDisk[T any](dir string, look func(dir string) (T, error)) (T, error) {
 	return input.Guarded(context.Background(), &input.Guard{Timeout: diskTimeout}, dir, func() (T, error) { return look(dir) })
-}
-
-// serveBackup sends a backup and records the time. A transfer that breaks off does not return.
-func (srv *instance) serveBackup(w http.ResponseWriter, r *http.Request) {
-	sent := &statusWriter{ResponseWriter: w, status: http.StatusOK}
-	srv.backups.ServeHTTP(sent, r)
-	if sent.status != http.StatusOK || r.Method != http.MethodGet {
-		return
-	}
-	if err := pki.WriteFile(filepath.Join(srv.cfg.DataDir, lastBackupFile), []byte(srv.cfg.Wall().UTC().Format(time.RFC3339))); err != nil {
-		srv.logger.Warn("the backup was sent, but sheepctl doctor will not know of it", "error", err)
-	}
 }
 
 func lastDownload(dir string) (time.Time, error) {

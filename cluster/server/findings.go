@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"net"
-	"net/http"
 	"time"
 
 	coordinationv1 "k8s.io/api/coordination/v1"
@@ -85,17 +84,4 @@ func (srv *instance) newMonitor() (err error) {
 		Logger:   srv.logger.Named("findings"), Registerer: srv.registry,
 	})
 	return err
-}
-
-// serveMonitorLink is for other servers, which may ask before this one has all its parts.
-func (srv *instance) serveMonitorLink(w http.ResponseWriter, r *http.Request) {
-	if srv.forwards.Load() == nil {
-		http.Error(w, errUpkeep.Error(), http.StatusServiceUnavailable)
-		return
-	}
-	if r.URL.Path == monitor.PathUsers {
-		srv.monitor.ServeUsers(w, r)
-		return
-	}
-	srv.monitor.ServeLink(w, r)
 }

@@ -52,8 +52,3 @@ func (srv *instance) tokenOwner(r *http.Request) (string, bool) {
 	id, _, ok := srv.api.ByToken(r)
 	return id.Payer(), ok
 }
-
-func (srv *instance) agentOf(r *http.Request) (string, bool) {
-	id, ok := srv.identify(r)
-	return id.Name, ok && id.Role == pki.RoleAgent
-}

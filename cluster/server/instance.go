@@ -24,8 +24,6 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cluster/consensus"
-	"github.com/shepherd-project/shepherd/cluster/health/findings"
-	"github.com/shepherd-project/shepherd/cluster/health/history"
 	"github.com/shepherd-project/shepherd/cluster/health/monitor"
 	"github.com/shepherd-project/shepherd/cluster/health/notify"
 	"github.com/shepherd-project/shepherd/cluster/health/recorder"
@@ -221,21 +219,9 @@ func (srv *instance) startNode() error {
 			return handle(ctx, req, srv.handleForwarded)
 		}
 	}
-	cfg.Agent, cfg.Admin = srv.agentOf, srv.isAdmin
 	cfg.GiveUp = srv.giveUp
 	srv.newStreams(cfg.DialLink)
-	links := http.NewServeMux()
-	links.Handle("GET "+agentrelay.Path, srv.relay)
-	links.Handle("POST "+wire.PathUnplug, srv.faultMachine())
-	links.Handle("POST "+wire.PathFreeze, srv.faultMachine())
-	links.HandleFunc("GET "+backup.PathReport, srv.serveBackupLink)
-	links.HandleFunc("GET "+findings.Path, srv.serveMonitorLink)
-	links.HandleFunc("GET "+wire.PathDiagnosis, srv.serveMonitorLink)
-	links.HandleFunc("GET "+monitor.PathUsers, srv.serveMonitorLink)
-	links.HandleFunc("GET "+history.Path, srv.serveHistoryLink)
-	if memory := srv.cfg.API.MemoryLimit; memory != nil {
-		links.Handle("GET "+storagequota.Path, storagequota.Handler(cfg.ID, memory))
-	}
+	links := srv.linkRoutes()
 	cfg.LinkHandler = links
 	if srv.cfg.Holder != nil {
 		srv.address = &apiAddress{instance: srv, holder: srv.cfg.Holder, leaving: map[string]time.Time{}}

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"net/http"
 	"time"
 
 	"github.com/shepherd-project/shepherd/cluster/health/notify"
@@ -11,18 +10,14 @@ import (
 // faultAftermath is how long after a drill's fault its problems may first be found. The planner adds a minute for them to end.
 const faultAftermath = 10 * time.Second
 
-// newNotify makes the service that tells the operator of findings, and adds its routes.
-func (srv *instance) newNotify(own *http.ServeMux) (err error) {
+// newNotify makes the service that tells the operator of findings.
+func (srv *instance) newNotify() (err error) {
 	srv.notify, err = notify.New(notify.Config{
 		Node: srv.node, Store: srv.store, ClusterID: srv.home.CA.ClusterID(), DataDir: srv.cfg.DataDir, Keys: srv.home.Keys,
 		Maintenance: func() bool { return srv.runningOperation(srv.node.Now(), faultAftermath) != nil },
-		Reports:     srv.monitor.Subscribe(), Admin: srv.isAdmin, Logger: srv.logger.Named("notify"), Registerer: srv.registry,
+		Reports:     srv.monitor.Subscribe(), Logger: srv.logger.Named("notify"), Registerer: srv.registry,
 	})
-	if err != nil {
-		return err
-	}
-	srv.notify.Register(own)
-	return nil
+	return err
 }
 
 // startNotify starts the part of notifications that runs on every server.

@@ -78,7 +78,7 @@ const permissions = `
 	POST    rotate-ca                        401     401    403   401      403     403   403      403            yes
 	POST    reassign-node                    401     401    403   401      403     403   403      403            yes
 	POST    admin-certificate                401     401    403   401      403     403   403      403            yes
-	GET     rotate-admin                     401     401    401   401      401     401   401      401            yes
+	GET     rotate-admin                     401     401    403   401      403     403   403      403            yes
 	POST    rotate-admin                     401     401    403   401      403     403   403      403            yes`
 
 func TestWhoMayUseEachRoute(t *testing.T) {

@@ -2,7 +2,6 @@ package monitor
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/base/backoff"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 	"github.com/shepherd-project/shepherd/cluster/health/findings"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -53,11 +53,10 @@ func (m *Monitor) copyUsers(ctx context.Context) {
 }
 
 // ServeUsers serves PathUsers to the other servers.
-func (m *Monitor) ServeUsers(w http.ResponseWriter, r *http.Request) {
+func (m *Monitor) ServeUsers(w http.ResponseWriter, r *http.Request) error {
 	after, err := strconv.ParseUint(r.FormValue("after"), 10, 64)
 	if err != nil {
-		http.Error(w, err.Error(), http.StatusBadRequest)
-	} else if err := json.NewEncoder(w).Encode(m.journal.Users(after)); err != nil {
-		m.cfg.Logger.Debug("send the users of changes", "error", err)
+		return rpc.Errorf(http.StatusBadRequest, "%w", err)
 	}
+	return rpc.Respond(w, http.StatusOK, m.journal.Users(after))
 }

@@ -321,21 +321,18 @@ func (m *Monitor) asLeader(ctx context.Context, fresh bool) (*findings.Report, e
 }
 
 // ServeLink serves findings.Path and wire.PathDiagnosis to the other servers.
-func (m *Monitor) ServeLink(w http.ResponseWriter, r *http.Request) {
-	var response any
-	err := errors.New("this server does not lead")
+func (m *Monitor) ServeLink(r *http.Request) (any, error) {
 	if r.URL.Path == wire.PathDiagnosis {
-		response, err = m.cfg.Diagnose(), nil
-	} else if query := r.URL.Query(); query.Has(openParameter) {
-		response, err = m.handOver(r.Context(), query.Get(openParameter))
-	} else if _, leading := m.cfg.Cluster.Leadership(); leading {
-		response, err = m.asLeader(r.Context(), r.FormValue("fresh") == "true")
+		return m.cfg.Diagnose(), nil
 	}
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusServiceUnavailable)
-	} else if err := json.NewEncoder(w).Encode(response); err != nil {
-		m.cfg.Logger.Debug("send the response", "path", r.URL.Path, "error", err)
+	query := r.URL.Query()
+	if query.Has(openParameter) {
+		return m.handOver(r.Context(), query.Get(openParameter))
 	}
+	if _, leading := m.cfg.Cluster.Leadership(); !leading {
+		return nil, errors.New("this server does not lead")
+	}
+	return m.asLeader(r.Context(), query.Get("fresh") == "true")
 }
 
 // askLeader does not wait for a leader that has been replaced.

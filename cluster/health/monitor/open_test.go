@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 	"github.com/shepherd-project/shepherd/cluster/health/findings"
 )
 
@@ -40,7 +41,7 @@ func (f *follower) Leader() (id, address string) {
 
 func (f *follower) RoundTrip(r *http.Request) (*http.Response, error) {
 	w := httptest.NewRecorder()
-	f.link.ServeLink(w, r)
+	rpc.NoBody(f.link.ServeLink).ServeHTTP(w, r)
 	return w.Result(), r.Context().Err()
 }
 

@@ -11,7 +11,8 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/api/wire/notification"
-	"github.com/shepherd-project/shepherd/cluster/port"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
+	"github.com/shepherd-project/shepherd/cluster/internal/routes"
 )
 
 // maxRequest limits the JSON of a request, which may hold CA certificates.
@@ -19,39 +20,28 @@ const maxRequest = 256 << 10
 
 var postPaths = []string{notification.PathAdd, notification.PathTest, notification.PathRemove, notification.PathSilence, notification.PathDrill}
 
-// Register adds the routes to the API port's mux.
-func (s *Service) Register(mux *http.ServeMux) {
-	mux.HandleFunc("GET "+notification.Path, s.serve)
+// Register adds the routes on the API port.
+func (s *Service) Register(mux routes.Mux) {
+	mux.Handle("GET "+notification.Path, s.forward)
 	for _, path := range postPaths {
-		mux.HandleFunc("POST "+path, s.serve)
+		mux.Handle("POST "+path, s.forward)
 	}
 }
 
-func (s *Service) serve(w http.ResponseWriter, r *http.Request) {
-	res := s.forward(w, r)
-	w.Header().Set("Content-Type", "application/json")
-	w.WriteHeader(res.Status)
-	if _, err := w.Write(res.Body); err != nil {
-		s.cfg.Logger.Debug("send the response", "error", err)
-	}
-}
-
-func (s *Service) forward(w http.ResponseWriter, r *http.Request) *wire.Response {
-	if !s.cfg.Admin(r) {
-		return wire.Refusal(http.StatusUnauthorized, "an administrator certificate is required")
-	}
-	body, err := port.ReadBody(w, r, maxRequest)
+func (s *Service) forward(w http.ResponseWriter, r *http.Request) error {
+	body, err := rpc.ReadBody(w, r, maxRequest)
 	if err != nil {
-		return wire.Refusal(http.StatusBadRequest, "read the request: "+err.Error())
+		return err
 	}
 	res, err := s.cfg.Node.Forward(r.Context(), &wire.Request{Method: http.MethodPost, Path: r.URL.Path, Body: body})
 	switch {
 	case err != nil:
-		return wire.Refusal(http.StatusServiceUnavailable, "the cluster is unavailable: "+err.Error())
+		return fmt.Errorf("the cluster is unavailable: %w", err)
 	case !slices.Contains([]int{http.StatusOK, http.StatusUnprocessableEntity, http.StatusServiceUnavailable}, res.Status):
-		return wire.Refusal(http.StatusConflict, fmt.Sprintf("the leader responded with status %d", res.Status))
+		return rpc.Errorf(http.StatusConflict, "the leader responded with status %d", res.Status)
 	}
-	return res
+	rpc.Relay(w, res)
+	return nil
 }
 
 // Handles reports whether a forwarded request is for HandleForwarded.

@@ -10,7 +10,6 @@ package notify
 
 import (
 	"context"
-	"net/http"
 	"sync/atomic"
 	"time"
 
@@ -54,7 +53,6 @@ type Config struct {
 	Reports <-chan *findings.Report
 	// Maintenance reports whether a drill's fault or an operation on the machines explains problems.
 	Maintenance func() bool
-	Admin       func(*http.Request) bool
 	Logger      hclog.Logger
 	Registerer  prometheus.Registerer
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/base/loop"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 	"github.com/shepherd-project/shepherd/cluster/health/history"
 	"github.com/shepherd-project/shepherd/cluster/health/recorder/internal/record"
 	"github.com/shepherd-project/shepherd/cluster/internal/termlog"
@@ -149,12 +150,10 @@ func (r *Recorder) ask(ctx context.Context, address, query string) ([]termlog.Te
 }
 
 // ServeLink serves history.Path to the other servers.
-func (r *Recorder) ServeLink(w http.ResponseWriter, req *http.Request) {
+func (r *Recorder) ServeLink(w http.ResponseWriter, req *http.Request) error {
 	own := unreplicated{Draft: r.newestDraft()}
 	if req.FormValue("terms") == "true" {
 		own.Terms = r.cfg.Node.TermLog().Terms(r.cfg.Node.Now())
 	}
-	if err := json.NewEncoder(w).Encode(own); err != nil {
-		r.cfg.Logger.Debug("send the latest history", "error", err)
-	}
+	return rpc.Respond(w, http.StatusOK, own)
 }

@@ -24,6 +24,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 	"github.com/shepherd-project/shepherd/cluster/health/findings"
 	"github.com/shepherd-project/shepherd/cluster/health/history"
 	"github.com/shepherd-project/shepherd/cluster/health/recorder/internal/record"
@@ -73,7 +74,7 @@ func (m *member) ReadIndex(context.Context) error  { return nil }
 
 func (m *member) RoundTrip(req *http.Request) (*http.Response, error) {
 	w := httptest.NewRecorder()
-	m.leader.Load().recorder.ServeLink(w, req)
+	rpc.Handler(m.leader.Load().recorder.ServeLink).ServeHTTP(w, req)
 	return w.Result(), nil
 }
 

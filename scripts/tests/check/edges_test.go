@@ -51,7 +51,7 @@ var narrow = map[string][]string{
 	"api/wire/...":          {},
 	"api/base/...":          {},
 
-	"cluster/consensus/...":               {"cluster/...", "api/wire", "fsm"},
+	"cluster/consensus/...":               {"cluster/...", "api/wire", "api/wire/rpc", "fsm"},
 	"cluster/consensus/internal/election": {"cluster/internal/quorum", "api/wire"},
 	"cluster/health/findings/...": {
 		"api/resource", "api/ingress/...", "api/volume/...", "api/wire/...",

@@ -20,19 +20,12 @@ const forgetStep = 5 * time.Second
 var errStepOver = errors.New("the time for this request is over")
 
 // serveForget removes the backups of a deleted claim. Any server can, because nothing writes to them any more.
-func (s *Service) serveForget(w http.ResponseWriter, r *http.Request) error {
-	var req volumebackup.ForgetRequest
-	if err := readJSON(w, r, &req); err != nil {
-		return err
-	}
+func (s *Service) serveForget(r *http.Request, req volumebackup.ForgetRequest) (volumebackup.Forgotten, error) {
 	result, err := s.forget(r.Context(), req)
 	if errors.Is(err, bucket.ErrDenied) {
-		return refusef("the schedule's key needs the permission to delete: %w", err)
+		err = refusef("the schedule's key needs the permission to delete: %w", err)
 	}
-	if err == nil {
-		respond(w, http.StatusOK, result)
-	}
-	return err
+	return result, err
 }
 
 func (s *Service) forget(ctx context.Context, req volumebackup.ForgetRequest) (res volumebackup.Forgotten, err error) {

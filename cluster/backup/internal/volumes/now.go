@@ -8,17 +8,9 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-func (s *Service) serveNow(w http.ResponseWriter, r *http.Request) error {
-	var req volumebackup.NowRequest
-	if err := readJSON(w, r, &req); err != nil {
-		return err
-	}
-	var requested volumebackup.Requested
-	if err := s.forward(r.Context(), volumebackup.PathNow, "", req, &requested); err != nil {
-		return err
-	}
-	respond(w, http.StatusOK, requested)
-	return nil
+func (s *Service) serveNow(r *http.Request, req volumebackup.NowRequest) (requested volumebackup.Requested, err error) {
+	err = s.forward(r.Context(), volumebackup.PathNow, "", req, &requested)
+	return requested, err
 }
 
 // request is the leader's half of serveNow. A backup that has begun before does not count, because it may lack the

@@ -15,6 +15,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/volume/volumebackup"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/vault"
+	"github.com/shepherd-project/shepherd/cluster/internal/routes"
 )
 
 const (
@@ -26,7 +27,8 @@ const (
 )
 
 // serveRelay gives a node the repository of one volume of one of its tasks, at TASK/VOLUME/.
-func (s *Service) serveRelay(w http.ResponseWriter, r *http.Request, node string) error {
+func (s *Service) serveRelay(w http.ResponseWriter, r *http.Request) error {
+	node := routes.Caller(r)
 	parts := strings.SplitN(strings.TrimPrefix(r.URL.Path, volumebackup.PathRelay), "/", 3)
 	if len(parts) < 3 {
 		return errOver

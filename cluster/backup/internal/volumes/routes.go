@@ -11,7 +11,8 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/volume/volumebackup"
 	"github.com/shepherd-project/shepherd/api/wire"
-	"github.com/shepherd-project/shepherd/cluster/port"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
+	"github.com/shepherd-project/shepherd/cluster/internal/routes"
 )
 
 const (
@@ -20,17 +21,18 @@ const (
 	progressTimeout = 2 * time.Second
 )
 
-// Register adds the paths to the API port's mux. admin wraps those that are for administrators.
-func (s *Service) Register(mux *http.ServeMux, admin func(http.HandlerFunc) http.HandlerFunc) {
-	mux.HandleFunc("GET "+volumebackup.PathTasks, s.forNode(s.serveTasks))
-	mux.HandleFunc("POST "+volumebackup.PathTasks, s.forNode(s.serveReport))
-	mux.HandleFunc(volumebackup.PathRelay, s.forNode(s.serveRelay))
-	mux.HandleFunc("GET "+volumebackup.PathStatus, admin(s.handle(s.serveStatus)))
-	mux.HandleFunc("GET "+volumebackup.PathCatalog, admin(s.handle(s.serveCatalog)))
-	mux.HandleFunc("POST "+volumebackup.PathNow, admin(s.handle(s.serveNow)))
-	mux.HandleFunc("POST "+volumebackup.PathRestore, admin(s.handle(s.serveRestore)))
-	mux.HandleFunc("POST "+volumebackup.PathForget, admin(s.handle(s.serveForget)))
-	mux.HandleFunc("GET "+volumebackup.PathRead, admin(s.handle(s.serveRead)))
+// Register adds the routes on the API port.
+func (s *Service) Register(mux routes.Mux) {
+	handle := func(pattern string, serve rpc.Handler) { mux.Handle(pattern, withStatus(serve)) }
+	handle("GET "+volumebackup.PathTasks, s.forNode(s.serveTasks))
+	handle("POST "+volumebackup.PathTasks, s.forNode(rpc.JSON(maxRequest, s.serveReport)))
+	handle(volumebackup.PathRelay, s.forNode(s.serveRelay))
+	handle("GET "+volumebackup.PathStatus, s.serveStatus)
+	handle("GET "+volumebackup.PathCatalog, rpc.NoBody(s.serveCatalog))
+	handle("POST "+volumebackup.PathNow, rpc.JSON(maxRequest, s.serveNow))
+	handle("POST "+volumebackup.PathRestore, rpc.JSON(maxRequest, s.serveRestore))
+	handle("POST "+volumebackup.PathForget, rpc.JSON(maxRequest, s.serveForget))
+	handle("GET "+volumebackup.PathRead, s.serveRead)
 }
 
 // errUnavailable marks what another server might be able to do.
@@ -39,7 +41,7 @@ var errUnavailable = errors.New("the cluster is unavailable")
 func statusOf(err error) int {
 	_, refused := errors.AsType[refusal](err)
 	switch {
-	case refused:
+	case refused, errors.Is(err, rpc.ErrUnreadable), errors.Is(err, rpc.ErrMalformed):
 		return http.StatusUnprocessableEntity
 	case errors.Is(err, errOver):
 		return http.StatusGone
@@ -51,46 +53,27 @@ func statusOf(err error) int {
 	return http.StatusInternalServerError
 }
 
-func (s *Service) handle(serve func(http.ResponseWriter, *http.Request) error) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
+// withStatus gives a handler's error its status.
+func withStatus(serve rpc.Handler) rpc.Handler {
+	return func(w http.ResponseWriter, r *http.Request) error {
+		w.Header().Set("Cache-Control", "no-store") // a task has a repository's password
 		if err := serve(w, r); err != nil {
-			respond(w, statusOf(err), wire.Error{Message: storedMessage(err.Error())})
+			return rpc.Errorf(statusOf(err), "%s", storedMessage(err.Error()))
 		}
+		return nil
 	}
 }
 
-func (s *Service) forNode(serve func(w http.ResponseWriter, r *http.Request, node string) error) http.HandlerFunc {
-	return s.handle(func(w http.ResponseWriter, r *http.Request) error {
-		node, ok := s.cfg.Agent(r)
-		if !ok {
-			respond(w, http.StatusUnauthorized, wire.Error{Message: "a valid agent certificate is required"})
-			return nil
-		}
-		leave, err := s.slots.enter(node)
+// forNode limits the requests that a node has in flight.
+func (s *Service) forNode(serve rpc.Handler) rpc.Handler {
+	return func(w http.ResponseWriter, r *http.Request) error {
+		leave, err := s.slots.enter(routes.Caller(r))
 		if err != nil {
 			return err
 		}
 		defer leave()
-		return serve(w, r, node)
-	})
-}
-
-func respond(w http.ResponseWriter, status int, value any) {
-	w.Header().Set("Content-Type", "application/json")
-	w.Header().Set("Cache-Control", "no-store")
-	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(value) // if it fails, the client has gone
-}
-
-func readJSON(w http.ResponseWriter, r *http.Request, value any) error {
-	body, err := port.ReadBody(w, r, maxRequest)
-	if err == nil {
-		err = json.Unmarshal(body, value)
+		return serve(w, r)
 	}
-	if err != nil {
-		return refusef("read the request: %w", err)
-	}
-	return nil
 }
 
 func (s *Service) readIndex(ctx context.Context) error {
@@ -109,7 +92,8 @@ func (s *Service) currentWorld(ctx context.Context) (*world, error) {
 }
 
 // serveTasks needs a read index even for an empty list, because a node stops a task that is not listed.
-func (s *Service) serveTasks(w http.ResponseWriter, r *http.Request, node string) error {
+func (s *Service) serveTasks(w http.ResponseWriter, r *http.Request) error {
+	node := routes.Caller(r)
 	return s.serveWatched(w, r, watched{
 		read:  func(context.Context) (any, error) { return s.listTasks(node) },
 		await: func(ctx context.Context, after uint64) error { return s.awaitTasks(ctx, node, after) },
@@ -148,17 +132,9 @@ func (t *task) forNode() volumebackup.Task {
 	return out
 }
 
-func (s *Service) serveReport(w http.ResponseWriter, r *http.Request, node string) error {
-	var report volumebackup.Report
-	if err := readJSON(w, r, &report); err != nil {
-		return err
-	}
-	var meeting volumebackup.Meeting
-	if err := s.forward(r.Context(), volumebackup.PathTasks, node, report, &meeting); err != nil {
-		return err
-	}
-	respond(w, http.StatusOK, meeting)
-	return nil
+func (s *Service) serveReport(r *http.Request, report volumebackup.Report) (meeting volumebackup.Meeting, err error) {
+	err = s.forward(r.Context(), volumebackup.PathTasks, routes.Caller(r), report, &meeting)
+	return meeting, err
 }
 
 func (s *Service) serveStatus(w http.ResponseWriter, r *http.Request) error {
@@ -185,38 +161,26 @@ func (s *Service) statusWithProgress(ctx context.Context) (volumebackup.Status, 
 }
 
 // serveCatalog needs no quorum: the backups are wanted most when that is lost.
-func (s *Service) serveCatalog(w http.ResponseWriter, r *http.Request) error {
-	schedule, err := s.cfg.Schedule(s.cfg.Store.View())
-	backups := []volumebackup.Backup{}
-	if err == nil && schedule.Store != nil {
-		view := s.cfg.Store.View()
-		backups, err = Catalog(r.Context(), view, schedule.Store, OwnerOfBackups(view, s.cfg.ClusterID))
+func (s *Service) serveCatalog(r *http.Request) ([]volumebackup.Backup, error) {
+	view := s.cfg.Store.View()
+	schedule, err := s.cfg.Schedule(view)
+	if err != nil || schedule.Store == nil {
+		return []volumebackup.Backup{}, err
 	}
-	if err == nil {
-		respond(w, http.StatusOK, backups)
-	}
-	return err
+	return Catalog(r.Context(), view, schedule.Store, OwnerOfBackups(view, s.cfg.ClusterID))
 }
 
-func (s *Service) serveRestore(w http.ResponseWriter, r *http.Request) error {
-	var req volumebackup.RestoreRequest
-	if err := readJSON(w, r, &req); err != nil {
-		return err
-	}
+func (s *Service) serveRestore(r *http.Request, req volumebackup.RestoreRequest) (restore volumebackup.Restore, _ error) {
 	world, err := s.currentWorld(r.Context())
 	if err != nil {
-		return err
+		return restore, err
 	}
 	src, err := s.findSource(r.Context(), world, req)
 	if err != nil {
-		return err
+		return restore, err
 	}
-	var restore volumebackup.Restore
-	if err := s.forward(r.Context(), volumebackup.PathRestore, "", src, &restore); err != nil {
-		return err
-	}
-	respond(w, http.StatusOK, restore)
-	return nil
+	err = s.forward(r.Context(), volumebackup.PathRestore, "", src, &restore)
+	return restore, err
 }
 
 // forward has the leader handle a request, and returns its error as what it was there.
@@ -232,19 +196,15 @@ func (s *Service) forward(ctx context.Context, path, node string, in, out any) e
 	if res.Status == http.StatusOK {
 		return json.Unmarshal(res.Body, out)
 	}
-	var failure wire.Error
-	if err := json.Unmarshal(res.Body, &failure); err != nil || failure.Message == "" {
-		failure.Message = fmt.Sprintf("the leader responded with status %d", res.Status)
-	}
 	switch res.Status {
 	case http.StatusUnprocessableEntity:
-		return refusef("%s", failure.Message)
+		return refusef("%s", rpc.LeaderMessage(res))
 	case http.StatusGone:
 		return errOver
 	case http.StatusTooManyRequests:
 		return errRecording
 	}
-	return errors.New(failure.Message)
+	return errors.New(rpc.LeaderMessage(res))
 }
 
 // Handles reports whether HandleForwarded takes a request for this path.

@@ -5,7 +5,6 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"net/http"
 	"sync"
 	"time"
 
@@ -67,10 +66,8 @@ type Config struct {
 	Decoder         *resource.Decoder
 	Node            Consensus
 	Schedule        func(*fsm.View) (Schedule, error)
-	// Agent returns the node that has sent a request.
-	Agent  func(*http.Request) (string, bool)
-	Runner *loop.Runner
-	Logger hclog.Logger
+	Runner          *loop.Runner
+	Logger          hclog.Logger
 }
 
 // Service is safe for concurrent use.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -28,6 +29,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/restic"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/retention"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/vault"
+	"github.com/shepherd-project/shepherd/cluster/internal/routes"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -37,28 +39,35 @@ type site struct {
 	*Service
 	t   *testing.T
 	dir vault.Dir
-	mux *http.ServeMux
+	mux routes.Mux
 
 	mu       sync.Mutex
 	schedule Schedule
 }
 
 func newSite(t *testing.T, store *fsm.Store) *site {
-	s := &site{t: t, mux: http.NewServeMux(), dir: vault.Dir{Path: t.TempDir(), Admit: func(context.Context, int64) error { return nil }}}
+	anyone := func(*http.Request) (string, error) { return "", nil }
+	node := func(r *http.Request) (string, error) {
+		if name := r.Header.Get("Node"); name != "" {
+			return name, nil
+		}
+		return "", errors.New("it is no node")
+	}
+	mux := routes.NewMux(routes.Guards{routes.Node: node, routes.Administrator: anyone, routes.AdminCertificate: anyone})
+	s := &site{t: t, mux: mux, dir: vault.Dir{Path: t.TempDir(), Admit: func(context.Context, int64) error { return nil }}}
 	s.schedule = Schedule{Enabled: true, Interval: 10 * time.Minute, Keep: retention.Rule{Newest: 3}, Target: "dir", Store: s.dir, Passphrases: []string{"shepherd-ABCDEFGHIJKLMNOPQRSTUVWXYZ"}}
 	runner, err := loop.NewRunner(hclog.NewNullLogger(), nil)
 	s.must(err)
 	s.Service = New(Config{
 		Runner:    runner,
 		ClusterID: "c1", Name: "s1", Store: store, Decoder: resource.NewDecoder(1 << 20), Node: s, Logger: hclog.NewNullLogger(),
-		Agent: func(r *http.Request) (string, bool) { return r.Header.Get("Node"), r.Header.Get("Node") != "" },
 		Schedule: func(*fsm.View) (Schedule, error) {
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			return s.schedule, nil
 		},
 	})
-	s.Register(s.mux, func(next http.HandlerFunc) http.HandlerFunc { return next })
+	s.Register(s.mux)
 	for _, name := range []string{"shop", "other"} {
 		s.put("namespaces", &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}})
 	}

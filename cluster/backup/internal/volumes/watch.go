@@ -10,6 +10,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/base/backoff"
 	"github.com/shepherd-project/shepherd/api/volume/volumebackup"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -36,7 +37,9 @@ func (s *Service) serveWatched(w http.ResponseWriter, r *http.Request, v watched
 	if err != nil {
 		return err
 	}
-	respond(w, http.StatusOK, value)
+	if err := rpc.Respond(w, http.StatusOK, value); err != nil {
+		return err
+	}
 	if !r.URL.Query().Has(volumebackup.ParamWatch) {
 		return nil
 	}

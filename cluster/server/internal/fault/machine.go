@@ -2,7 +2,6 @@ package fault
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"net/http"
 	"net/url"
@@ -27,15 +26,13 @@ type Machine struct {
 	Logger   hclog.Logger
 }
 
-// ServeHTTP must be reachable for servers only.
-func (m Machine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+// Serve must be reachable for servers only.
+func (m Machine) Serve(r *http.Request) (wire.FaultMachine, error) {
 	fault := wire.FaultUnplug
 	if r.URL.Path == wire.PathFreeze {
 		fault = wire.FaultFreeze
 	}
-	if err := json.NewEncoder(w).Encode(m.respond(r.Context(), fault, r.URL.Query())); err != nil {
-		m.Logger.Debug("send the response", "error", err)
-	}
+	return m.respond(r.Context(), fault, r.URL.Query()), nil
 }
 
 func (m Machine) respond(ctx context.Context, fault string, query url.Values) wire.FaultMachine {

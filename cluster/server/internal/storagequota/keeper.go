@@ -16,6 +16,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/base/loop"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 	"github.com/shepherd-project/shepherd/cluster/consensus"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -36,10 +37,8 @@ type report struct {
 }
 
 // Handler serves Path for the server with that ID and memory, in bytes.
-func Handler(id string, memory *atomic.Int64) http.HandlerFunc {
-	return func(w http.ResponseWriter, _ *http.Request) {
-		_ = json.NewEncoder(w).Encode(report{id, memory.Load()}) // the peer sees the failure, and asks again
-	}
+func Handler(id string, memory *atomic.Int64) rpc.Handler {
+	return rpc.NoBody(func(*http.Request) (report, error) { return report{id, memory.Load()}, nil })
 }
 
 // Node is this server's part in the cluster. consensus.Node is one.
