@@ -3,10 +3,8 @@ package backup
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"net/http"
 	"net/url"
@@ -18,6 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/base/input"
 	"github.com/shepherd-project/shepherd/api/base/loop"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 )
 
 const (
@@ -197,20 +196,8 @@ func (s *Service) ask(ctx context.Context, server wire.Server, q query) (p part,
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprintf("http://%s%s?%s", server.Address, PathReport, q), nil)
-	if err != nil {
-		return p, err
-	}
-	resp, err := s.cfg.Node.LinkTransport().RoundTrip(req)
-	if err != nil {
-		return p, err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return p, errors.New(resp.Status)
-	}
-	err = json.NewDecoder(io.LimitReader(resp.Body, maxPart)).Decode(&p)
-	return p, err
+	url := fmt.Sprintf("http://%s%s?%s", server.Address, PathReport, q)
+	return rpc.Call[part](ctx, s.cfg.Node.LinkTransport().RoundTrip, rpc.Request{URL: url, Limit: maxPart})
 }
 
 func (k *Keeper) location() string {

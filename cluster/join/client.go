@@ -1,13 +1,10 @@
 package join
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"net/url"
@@ -19,6 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/base/input"
 	"github.com/shepherd-project/shepherd/api/base/lasterror"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 	"github.com/shepherd-project/shepherd/cluster/consensus"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 )
@@ -128,9 +126,9 @@ func (j *Client) ask(ctx context.Context, cfg *tls.Config, path, token string, q
 	if len(j.Servers) == 0 && j.Found == nil {
 		return errors.New("no server address is known")
 	}
-	body, err := json.Marshal(question)
-	if err != nil {
-		return err
+	req := rpc.Request{Method: http.MethodPost, Body: question}
+	if token != "" {
+		req.Header = http.Header{"Authorization": {"Bearer " + token}}
 	}
 	retry, timeout := j.Retry, j.Timeout
 	if retry <= 0 {
@@ -152,7 +150,8 @@ func (j *Client) ask(ctx context.Context, cfg *tls.Config, path, token string, q
 			servers = slices.Concat(servers, j.Found())
 		}
 		for _, server := range servers {
-			err := j.askOne(ctx, transport, timeout, server, path, token, body, answer)
+			req.URL = "https://" + server + path
+			err := askOne(ctx, transport, timeout, server, req, answer)
 			if err == nil || permanent(err) {
 				return err
 			}
@@ -177,51 +176,21 @@ func (j *Client) ask(ctx context.Context, cfg *tls.Config, path, token string, q
 // permanent reports whether asking again, or another server, cannot help.
 func permanent(err error) bool { return errors.Is(err, ErrRefused) || errors.Is(err, pki.ErrPin) }
 
-func (j *Client) askOne(ctx context.Context, transport *http.Transport, timeout time.Duration, server, path, token string, body []byte, answer any) error {
+func askOne(ctx context.Context, transport *http.Transport, timeout time.Duration, server string, req rpc.Request, answer any) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://"+server+path, bytes.NewReader(body))
-	if err != nil {
-		return fmt.Errorf("server %q: %w", server, err)
-	}
-	req.Header.Set("Content-Type", "application/json")
-	if token != "" {
-		req.Header.Set("Authorization", "Bearer "+token)
-	}
-	res, err := transport.RoundTrip(req)
-	if err != nil {
-		return fmt.Errorf("server %s: %w", server, err)
-	}
-	defer res.Body.Close() // read-only
-	out, err := io.ReadAll(io.LimitReader(res.Body, 1<<20))
-	if err != nil {
-		return fmt.Errorf("server %s: %w", server, err)
-	}
-	if res.StatusCode == http.StatusOK {
-		if err := json.Unmarshal(out, answer); err != nil {
-			return fmt.Errorf("server %s: its response is corrupt: %w", server, err)
-		}
+	err := rpc.CallInto(ctx, transport.RoundTrip, req, answer)
+	switch status := rpc.ResponseStatus(err); {
+	case err == nil:
 		return nil
+	case status == http.StatusGone:
+		return fmt.Errorf("server %s: %w: %w: %w", server, ErrRefused, consensus.ErrRemoved, err)
+	case status == statusCopied:
+		return fmt.Errorf("server %s: %w: %w", server, ErrRefused, copiedError(err.Error()))
+	case status/100 == 4 && status != http.StatusTooManyRequests:
+		return fmt.Errorf("server %s: %w: %w", server, ErrRefused, err)
 	}
-	if res.StatusCode == http.StatusGone {
-		return fmt.Errorf("server %s: %w: %w: %s", server, ErrRefused, consensus.ErrRemoved, said(res, out))
-	}
-	if res.StatusCode == statusCopied {
-		return fmt.Errorf("server %s: %w: %w", server, ErrRefused, copiedError(said(res, out)))
-	}
-	if res.StatusCode >= 400 && res.StatusCode < 500 && res.StatusCode != http.StatusTooManyRequests {
-		return fmt.Errorf("server %s: %w: %s", server, ErrRefused, said(res, out))
-	}
-	return fmt.Errorf("server %s: %s", server, said(res, out))
-}
-
-// said returns the reason that a server gives when it refuses.
-func said(res *http.Response, body []byte) string {
-	var e wire.Error
-	if err := json.Unmarshal(body, &e); err != nil || e.Message == "" {
-		return res.Status
-	}
-	return e.Message
+	return fmt.Errorf("server %s: %w", server, err)
 }
 
 // AskOnce asks one server once and decodes its answer in JSON.
@@ -231,21 +200,9 @@ func AskOnce(ctx context.Context, dial Dial, cfg *tls.Config, method, address, p
 	}
 	transport := &http.Transport{TLSClientConfig: cfg, DisableKeepAlives: true, DialContext: dial}
 	defer transport.CloseIdleConnections()
-	req, err := http.NewRequestWithContext(ctx, method, "https://"+address+path, http.NoBody)
-	if err != nil {
-		return err
+	err = rpc.CallInto(ctx, transport.RoundTrip, rpc.Request{Method: method, URL: "https://" + address + path}, answer)
+	if rpc.ResponseStatus(err) != 0 {
+		return fmt.Errorf("%s: %w", address, err)
 	}
-	res, err := transport.RoundTrip(req)
-	if err != nil {
-		return err
-	}
-	defer res.Body.Close() // read-only
-	out, err := io.ReadAll(io.LimitReader(res.Body, 1<<20))
-	if err != nil {
-		return err
-	}
-	if res.StatusCode != http.StatusOK {
-		return fmt.Errorf("%s: %s", address, said(res, out))
-	}
-	return json.Unmarshal(out, answer)
+	return err
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/base/lasterror"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 	"github.com/shepherd-project/shepherd/cluster/consensus"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/optional"
@@ -278,19 +279,12 @@ func (a *apiAddress) ask(ctx context.Context, id, path string) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+address+path+"?from="+a.node.ID(), nil)
-	if err != nil {
-		return err
-	}
-	resp, err := a.node.LinkTransport().RoundTrip(req)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
+	req := rpc.Request{Method: http.MethodPost, URL: "http://" + address + path + "?from=" + a.node.ID()}
+	err := rpc.CallInto(ctx, a.node.LinkTransport().RoundTrip, req, nil)
+	if rpc.ResponseStatus(err) == http.StatusNotFound {
 		return errors.New("it has no --api-address")
 	}
-	return nil
+	return err
 }
 
 // serve answers the requests of other servers.

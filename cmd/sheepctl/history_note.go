@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 	"github.com/shepherd-project/shepherd/cluster/health/history"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/description"
@@ -40,8 +41,7 @@ func recordCommands(c *apiclient.Client, parent *cobra.Command, warnings io.Writ
 
 // record returns the command's result. It leaves out a command that was refused, or has reached no server.
 func record(c *apiclient.Client, cmd *cobra.Command, note func(error) history.Note, result error, warnings io.Writer) error {
-	response, responded := errors.AsType[*apiclient.ResponseError](result)
-	failedMidway := responded && response.Status >= http.StatusInternalServerError
+	failedMidway := rpc.ResponseStatus(result) >= http.StatusInternalServerError
 	if result != nil && !failedMidway {
 		return result
 	}

@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/remove"
@@ -99,8 +100,7 @@ func requestRemoval(ctx context.Context, c *apiclient.Client, progress io.Writer
 	deadline := time.Now().Add(remove.FollowTimeout)
 	for attempt := 0; ; attempt++ {
 		err := c.Call(ctx, http.MethodPost, wire.PathRemove, wire.MemberRequest{Name: name}, response)
-		refusal, refused := errors.AsType[*apiclient.ResponseError](err)
-		if !refused || refusal.Status != http.StatusTooEarly || time.Now().After(deadline) {
+		if rpc.ResponseStatus(err) != http.StatusTooEarly || time.Now().After(deadline) {
 			return err
 		}
 		if attempt == 0 {

@@ -20,6 +20,7 @@ import (
 	certutil "k8s.io/client-go/util/cert"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
@@ -238,8 +239,7 @@ func (r *caRotation) post(ctx context.Context, path string, in, out any) error {
 			r.urls[0], r.urls[i] = url, r.urls[0]
 			return nil
 		}
-		response, responded := errors.AsType[*apiclient.ResponseError](err)
-		if responded && slices.Contains(finalStatuses, response.Status) {
+		if slices.Contains(finalStatuses, rpc.ResponseStatus(err)) {
 			return fmt.Errorf("%w: %w", join.ErrRefused, err)
 		}
 		errs = append(errs, err)

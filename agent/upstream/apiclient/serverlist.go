@@ -3,7 +3,6 @@ package apiclient
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -20,6 +19,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/host/loop"
 	"github.com/shepherd-project/shepherd/agent/upstream"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 )
 
 const (
@@ -81,12 +81,12 @@ func (w *ServerWatch) watch(ctx context.Context) (changed bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, minListWatch+rand.N(minListWatch))
 	defer cancel()
 	stored := w.Pool.Stored()
-	resp, err := w.request(ctx, stored)
+	stream, err := w.request(ctx, stored)
 	if err != nil {
 		return false, err
 	}
-	defer resp.Body.Close()
-	body := io.LimitReader(resp.Body, maxResponse)
+	defer stream.Close()
+	body := io.LimitReader(stream, wire.MaxSmall)
 	var list wire.ServerList
 	if err := json.NewDecoder(body).Decode(&list); err != nil {
 		return false, fmt.Errorf("%s: %w", wire.PathServers, err)
@@ -109,29 +109,24 @@ func (w *ServerWatch) watch(ctx context.Context) (changed bool, err error) {
 	return false, nil
 }
 
-// request returns a response with the status 200.
-func (w *ServerWatch) request(ctx context.Context, stored []string) (*http.Response, error) {
+// request returns the body of a response with the status 200.
+func (w *ServerWatch) request(ctx context.Context, stored []string) (io.ReadCloser, error) {
 	w.fetched = false
 	w.connected.Store(false)
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { w.connected.Store(true) }})
 	query := url.Values{wire.ParamWatchServers: {"true"}, wire.ParamStoredServer: stored}
 	ctx = upstream.WithRetry(ctx) // or two silent servers of the list would end each search
-	req, err := newRequest(upstream.WithSearch(ctx, w.local()), http.MethodGet, wire.PathServers+"?"+query.Encode(), nil)
-	if err != nil {
-		return nil, err
-	}
+	req := rpc.Request{URL: urlOf(wire.PathServers + "?" + query.Encode()), Header: http.Header{}}
 	if w.Epoch != nil {
 		if epoch, known := w.Epoch(); known {
 			req.Header.Set(wire.HeaderKnownEpoch, strconv.FormatUint(epoch, 10))
 		}
 	}
-	resp, err := w.Transport.RoundTrip(req)
-	if err != nil || resp.StatusCode == http.StatusOK {
-		return resp, err
+	body, err := rpc.Open(upstream.WithSearch(ctx, w.local()), w.Transport.RoundTrip, req)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", wire.PathServers, err)
 	}
-	defer resp.Body.Close()
-	data, err := io.ReadAll(io.LimitReader(resp.Body, maxResponse))
-	return nil, errors.Join(refusal(wire.PathServers, resp, data), err)
+	return body, nil
 }
 
 func (w *ServerWatch) local() []string {

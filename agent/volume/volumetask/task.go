@@ -1,9 +1,7 @@
 package volumetask
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -11,11 +9,11 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/agent/host/loop"
-	"github.com/shepherd-project/shepherd/agent/upstream"
 	"github.com/shepherd-project/shepherd/agent/upstream/apiclient"
 	"github.com/shepherd-project/shepherd/agent/volume/restic"
 	"github.com/shepherd-project/shepherd/api/base/input"
 	"github.com/shepherd-project/shepherd/api/volume/volumebackup"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 )
 
 // task is one run of a task.
@@ -131,25 +129,9 @@ func (t *task) meet(ctx context.Context, at volumebackup.Position) (m volumeback
 func (t *task) send(ctx context.Context, report volumebackup.Report) error {
 	ctx, cancel := context.WithTimeout(ctx, apiclient.Timeout)
 	defer cancel()
-	body, err := json.Marshal(report)
-	if err != nil {
-		return err
-	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://"+upstream.Host+volumebackup.PathTasks, bytes.NewReader(body))
-	if err != nil {
-		return err
-	}
-	req.Header.Set("Content-Type", "application/json")
-	resp, err := t.cfg.Relay.RoundTrip(req) // a server may need the storage for it
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	switch {
-	case resp.StatusCode == http.StatusGone:
+	err := apiclient.Call(ctx, t.cfg.Relay, http.MethodPost, volumebackup.PathTasks, report, nil) // a server may need the storage for it
+	if rpc.ResponseStatus(err) == http.StatusGone {
 		return errOver
-	case resp.StatusCode >= 300:
-		return fmt.Errorf("the server responds with %s", resp.Status)
 	}
-	return nil
+	return err
 }

@@ -18,12 +18,9 @@
 package monitor
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"sync"
@@ -35,6 +32,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/base/loop"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 	"github.com/shepherd-project/shepherd/cluster/health/findings"
 	"github.com/shepherd-project/shepherd/cluster/health/monitor/internal/journal"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -347,13 +345,13 @@ func (m *Monitor) askLeader(ctx context.Context, timeout time.Duration, address,
 		case <-ctx.Done():
 		}
 	}()
-	return getJSON(ctx, m.cfg.Cluster.LinkTransport(), "http://"+address+uri, maxResponse, into)
+	return call(ctx, m.cfg.Cluster.LinkTransport(), rpc.Request{URL: "http://" + address + uri, Limit: maxResponse}, into)
 }
 
 func (m *Monitor) ask(ctx context.Context, address, uri string, into any) error {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	return getJSON(ctx, m.cfg.Cluster.LinkTransport(), "http://"+address+uri, maxResponse, into)
+	return call(ctx, m.cfg.Cluster.LinkTransport(), rpc.Request{URL: "http://" + address + uri, Limit: maxResponse}, into)
 }
 
 // askNode sends a request to a node's agent. It waits for an agent that is not connected.
@@ -361,38 +359,19 @@ func (m *Monitor) askNode(ctx context.Context, node, uri string, into any) error
 	return m.sendToNode(ctx, node, http.MethodGet, uri, nil, into)
 }
 
-func (m *Monitor) sendToNode(ctx context.Context, node, method, uri string, body io.Reader, into any) error {
+func (m *Monitor) sendToNode(ctx context.Context, node, method, uri string, body, into any) error {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, method, "http://"+node+uri, body)
-	if err != nil {
-		return err
-	}
 	dial := func(context.Context, string, string) (net.Conn, error) { return m.cfg.DialNode(ctx, node) }
 	transport := &http.Transport{DialContext: dial, DisableKeepAlives: true, DisableCompression: true}
-	return readJSON(transport, req, maxNodeResponse, into)
+	return call(ctx, transport, rpc.Request{Method: method, URL: "http://" + node + uri, Body: body, Limit: maxNodeResponse}, into)
 }
 
-func getJSON(ctx context.Context, transport http.RoundTripper, url string, limit int64, into any) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
-	if err != nil {
-		return err
-	}
-	return readJSON(transport, req, limit, into)
-}
-
-func readJSON(transport http.RoundTripper, req *http.Request, limit int64, into any) error {
-	resp, err := transport.RoundTrip(req)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode == http.StatusNotFound {
+// call returns findings.ErrOlder if the peer lacks the route.
+func call(ctx context.Context, transport http.RoundTripper, req rpc.Request, into any) error {
+	err := rpc.CallInto(ctx, transport.RoundTrip, req, into)
+	if rpc.ResponseStatus(err) == http.StatusNotFound {
 		return findings.ErrOlder
 	}
-	if resp.StatusCode != http.StatusOK {
-		text, _ := io.ReadAll(io.LimitReader(resp.Body, 512)) // the status is enough without it
-		return fmt.Errorf("%s: %s", resp.Status, bytes.TrimSpace(text))
-	}
-	return json.NewDecoder(io.LimitReader(resp.Body, limit)).Decode(into)
+	return err
 }

@@ -125,10 +125,7 @@ func (m *Monitor) askProxy(ctx context.Context, node string, p *watchingProxy, w
 	ctx, cancel := context.WithTimeout(ctx, trialTimeout)
 	defer cancel()
 	var report trial.Report
-	body, err := json.Marshal(w)
-	if err == nil {
-		err = m.sendToNode(ctx, node, http.MethodPost, trial.Path, bytes.NewReader(body), &report)
-	}
+	err := m.sendToNode(ctx, node, http.MethodPost, trial.Path, w, &report)
 	report.DropInvalid()
 	m.trials.mu.Lock()
 	defer m.trials.mu.Unlock()

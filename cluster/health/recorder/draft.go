@@ -3,9 +3,7 @@ package recorder
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
-	"io"
 	"net/http"
 	"sync"
 	"time"
@@ -129,20 +127,9 @@ func (r *Recorder) askAll(ctx context.Context) record.Witnesses {
 func (r *Recorder) ask(ctx context.Context, address, query string) ([]termlog.Term, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+history.Path+query, nil)
+	req := rpc.Request{URL: "http://" + address + history.Path + query, Limit: maxResponse}
+	theirs, err := rpc.Call[unreplicated](ctx, r.cfg.Node.LinkTransport().RoundTrip, req)
 	if err != nil {
-		return nil, err
-	}
-	resp, err := r.cfg.Node.LinkTransport().RoundTrip(req)
-	if err != nil {
-		return nil, err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return nil, errors.New(resp.Status)
-	}
-	var theirs unreplicated
-	if err := json.NewDecoder(io.LimitReader(resp.Body, maxResponse)).Decode(&theirs); err != nil {
 		return nil, err
 	}
 	r.offer(theirs.Draft)

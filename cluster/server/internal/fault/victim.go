@@ -2,10 +2,7 @@ package fault
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"net/url"
@@ -14,6 +11,7 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 	"github.com/shepherd-project/shepherd/cluster/consensus"
 )
 
@@ -123,25 +121,15 @@ func askMachine(ctx context.Context, transport http.RoundTripper, host, fault st
 	if fault == wire.FaultFreeze {
 		path = wire.PathFreeze
 	}
-	call, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+host+path+"?"+query.Encode(), nil)
-	if err != nil {
-		return machine, err
-	}
-	resp, err := transport.RoundTrip(call)
-	if err != nil {
+	req := rpc.Request{Method: http.MethodPost, URL: "http://" + host + path + "?" + query.Encode()}
+	machine, err = rpc.Call[wire.FaultMachine](ctx, transport.RoundTrip, req)
+	switch status := rpc.ResponseStatus(err); {
+	case err == nil:
+		return machine, nil
+	case status == 0:
 		return machine, fmt.Errorf("%s does not respond (%w): see `sheepctl doctor`", who, err)
-	}
-	defer resp.Body.Close()
-	switch resp.StatusCode {
-	case http.StatusNotFound:
+	case status == http.StatusNotFound:
 		return machine, fmt.Errorf("%s is too old for the fault %s: upgrade it", who, fault)
-	case http.StatusOK:
-		err = json.NewDecoder(io.LimitReader(resp.Body, wire.MaxSmall)).Decode(&machine)
-	default:
-		err = errors.New(resp.Status)
 	}
-	if err != nil {
-		return machine, fmt.Errorf("%s: %w", who, err)
-	}
-	return machine, nil
+	return machine, fmt.Errorf("%s: %w", who, err)
 }

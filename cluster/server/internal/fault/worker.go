@@ -1,13 +1,15 @@
 package fault
 
 import (
-	"bytes"
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"time"
+
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 )
 
 const agentTimeout = 10 * time.Second
@@ -21,23 +23,16 @@ func (in *Injector) agentTransport(ctx context.Context, node string) http.RoundT
 func (in *Injector) hangWorker(ctx context.Context, req *request, dryRun bool) error {
 	ctx, cancel := context.WithTimeout(ctx, agentTimeout)
 	defer cancel()
-	call, err := http.NewRequestWithContext(ctx, http.MethodPost, fmt.Sprintf("http://agent/hang?duration=%v&dryRun=%t", req.Duration, dryRun), nil)
-	if err != nil {
-		return err
-	}
-	resp, err := in.agentTransport(ctx, req.Target).RoundTrip(call)
-	if err != nil {
-		return fmt.Errorf("the agent of node %q does not respond (%w): see `sheepctl get nodes`", req.Target, err)
-	}
-	defer resp.Body.Close()
-	switch reason, err := io.ReadAll(io.LimitReader(resp.Body, 1<<10)); {
-	case resp.StatusCode == http.StatusAccepted:
+	call := rpc.Request{Method: http.MethodPost, URL: fmt.Sprintf("http://agent/hang?duration=%v&dryRun=%t", req.Duration, dryRun)}
+	err := rpc.CallInto(ctx, in.agentTransport(ctx, req.Target).RoundTrip, call, nil)
+	refusal, responded := errors.AsType[*rpc.ResponseError](err)
+	switch {
+	case err == nil:
 		return nil
-	case resp.StatusCode == http.StatusNotFound:
+	case !responded:
+		return fmt.Errorf("the agent of node %q does not respond (%w): see `sheepctl get nodes`", req.Target, err)
+	case refusal.Status == http.StatusNotFound:
 		return fmt.Errorf("the agent of node %s is too old for this fault: upgrade it", req.Target)
-	case err != nil:
-		return fmt.Errorf("node %s: %s: %w", req.Target, resp.Status, err)
-	default:
-		return fmt.Errorf("node %s: %s", req.Target, bytes.TrimSpace(reason))
 	}
+	return fmt.Errorf("node %s: %s", req.Target, cmp.Or(refusal.Text, refusal.Error()))
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 )
@@ -82,33 +83,24 @@ func (p *peer) close() {
 	p.admin.CloseIdleConnections()
 }
 
-// get returns a response with a status of 2xx.
-func (p *peer) get(ctx context.Context, as *http.Transport, path string) (*http.Response, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+p.address+path, http.NoBody)
+// get returns the response of a stream, with a status of 2xx.
+func (p *peer) get(path string) (*http.Response, error) {
+	req, err := http.NewRequestWithContext(p.ctx, http.MethodGet, "https://"+p.address+path, http.NoBody)
 	if err != nil {
 		return nil, err
 	}
-	res, err := as.RoundTrip(req)
+	res, err := p.server.RoundTrip(req)
 	if err != nil || res.StatusCode/100 == 2 {
 		return res, err
 	}
 	defer res.Body.Close() // read-only
-	var refusal wire.Error
-	if json.NewDecoder(io.LimitReader(res.Body, wire.MaxSmall)).Decode(&refusal) != nil || refusal.Message == "" {
-		return nil, fmt.Errorf("%s: %s", path, res.Status)
-	}
-	return nil, errors.New(refusal.Message)
+	return nil, rpc.ErrorOf(res)
 }
 
 func (p *peer) getJSON(as *http.Transport, path string, into any) error {
 	ctx, cancel := context.WithTimeout(p.ctx, quorumTimeout)
 	defer cancel()
-	res, err := p.get(ctx, as, path)
-	if err != nil {
-		return err
-	}
-	defer res.Body.Close() // read-only
-	return json.NewDecoder(io.LimitReader(res.Body, wire.MaxMessage)).Decode(into)
+	return rpc.CallInto(ctx, as.RoundTrip, rpc.Request{URL: "https://" + p.address + path, Limit: wire.MaxMessage}, into)
 }
 
 func (p *peer) offer() (*offer, error) {
@@ -136,7 +128,7 @@ func (p *peer) hasQuorum() error {
 
 // Entries is that of storage.Copy.
 func (p *peer) Entries(first, last uint64, yield func(*raft.Log) error) error {
-	res, err := p.get(p.ctx, p.server, fmt.Sprintf("%s?first=%d&last=%d", pathEntries, first, last))
+	res, err := p.get(fmt.Sprintf("%s?first=%d&last=%d", pathEntries, first, last))
 	if err != nil {
 		return err
 	}
@@ -157,7 +149,7 @@ func (p *peer) Entries(first, last uint64, yield func(*raft.Log) error) error {
 
 // Snapshot is that of storage.Copy.
 func (p *peer) Snapshot(after uint64) (*raft.SnapshotMeta, io.ReadCloser, error) {
-	res, err := p.get(p.ctx, p.server, fmt.Sprintf("%s?after=%d", pathSnapshot, after))
+	res, err := p.get(fmt.Sprintf("%s?after=%d", pathSnapshot, after))
 	if err != nil {
 		return nil, nil, err
 	}

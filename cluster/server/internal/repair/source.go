@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 	"github.com/shepherd-project/shepherd/cluster/consensus"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/seal"
@@ -84,7 +85,7 @@ func (s *Source) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case s.Store != nil && s.Store.Err() != nil:
 		refuse(w, http.StatusServiceUnavailable, s.Store.Err().Error())
 	case r.URL.Path == pathOffer:
-		err = json.NewEncoder(w).Encode(o)
+		err = rpc.Respond(w, http.StatusOK, o)
 	case s.Files == nil:
 		refuse(w, http.StatusServiceUnavailable, "it waits for a repair of its own keys")
 	case o.Keys == nil:

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 	"sync"
 	"sync/atomic"
@@ -187,18 +186,9 @@ func (k *Keeper) poll(ctx context.Context) map[string]int64 {
 
 // query returns the memory of a server.
 func (k *Keeper) query(ctx context.Context, m wire.Member) (int64, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+m.Address+Path, nil)
+	r, err := rpc.Call[report](ctx, k.cfg.Node.LinkTransport().RoundTrip, rpc.Request{URL: "http://" + m.Address + Path})
 	if err != nil {
 		return 0, err
-	}
-	resp, err := k.cfg.Node.LinkTransport().RoundTrip(req)
-	if err != nil {
-		return 0, err
-	}
-	defer resp.Body.Close()
-	var r report
-	if err := json.NewDecoder(io.LimitReader(resp.Body, wire.MaxSmall)).Decode(&r); err != nil {
-		return 0, fmt.Errorf("%s: %w", resp.Status, err)
 	}
 	if r.ID != m.ID {
 		return 0, fmt.Errorf("%s responds at its address", r.ID)

@@ -1,49 +1,33 @@
 package apiclient
 
 import (
-	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
+	"net/url"
 	"strings"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
-	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 	"github.com/shepherd-project/shepherd/cmd/internal/support"
 )
 
-// ResponseError is a server's response that is no success.
-type ResponseError struct {
-	// Status is the HTTP status code.
-	Status  int
-	message string
-	// explained is set if the message is a handler's own, which shows that the server knows the path.
-	explained bool
-}
-
-func (e *ResponseError) Error() string { return e.message }
-
-// answerError reads a response that is no success, and returns it as a *ResponseError.
-func answerError(method, path string, resp *http.Response) error {
-	body, err := io.ReadAll(io.LimitReader(resp.Body, wire.MaxSmall))
-	if err != nil {
-		return fmt.Errorf("%s %s: %s: %w", method, path, resp.Status, err)
+// naming adds the request to an error, unless that is a handler's own message or has the URL already.
+func naming(method, path string, err error) error {
+	response, responded := errors.AsType[*rpc.ResponseError](err)
+	_, hasURL := errors.AsType[*url.Error](err)
+	if err == nil || hasURL || (responded && response.Message != "") {
+		return err
 	}
-	var refusal wire.Error
-	if json.Unmarshal(body, &refusal) == nil && refusal.Message != "" {
-		return &ResponseError{Status: resp.StatusCode, message: refusal.Message, explained: true}
-	}
-	message := fmt.Sprintf("%s %s: %s: %s", method, path, resp.Status, bytes.TrimSpace(body))
-	return &ResponseError{Status: resp.StatusCode, message: message}
+	path, _, _ = strings.Cut(path, "?")
+	return fmt.Errorf("%s %s: %w", method, path, err)
 }
 
 // IsUnknownPath reports whether the server has no handler for the request, as in an earlier release.
 func IsUnknownPath(err error) bool {
-	if response, ok := errors.AsType[*ResponseError](err); ok {
-		return response.Status == http.StatusNotFound && !response.explained
+	if response, ok := errors.AsType[*rpc.ResponseError](err); ok {
+		return response.Status == http.StatusNotFound && response.Message == "" // a handler would have given one
 	}
 	status, ok := errors.AsType[*apierrors.StatusError](err)
 	if !ok || !apierrors.IsNotFound(status) {

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 	"github.com/shepherd-project/shepherd/cmd/internal/support"
 )
 
@@ -33,7 +34,7 @@ func TestOnlyAnUnknownPathMeansAnEarlierRelease(t *testing.T) {
 		if c.refusal != "" {
 			w.Body = bytes.NewBuffer(wire.Refusal(c.status, c.refusal).Body)
 		}
-		err := fmt.Errorf("list: %w", answerError(http.MethodGet, "/path", w.Result()))
+		err := fmt.Errorf("list: %w", naming(http.MethodGet, "/path", rpc.ErrorOf(w.Result())))
 		if got := IsUnknownPath(err); got != c.want {
 			t.Errorf("%s: IsUnknownPath(%v) = %v, want %v", name, err, got, c.want)
 		}
@@ -46,7 +47,7 @@ func TestOnlyAnUnknownPathIsExplained(t *testing.T) {
 		err       error
 		explained bool
 	}{
-		"a path of Shepherd":   {&ResponseError{Status: http.StatusNotFound}, true},
+		"a path of Shepherd":   {&rpc.ResponseError{Status: http.StatusNotFound}, true},
 		"a path of Kubernetes": {fmt.Errorf("read the history: %w", unknown), true},
 		"a missing object":     {apierrors.NewNotFound(schema.GroupResource{Resource: "namespaces"}, "shop"), false},
 		"another failure":      {errors.New("no route to host"), false},

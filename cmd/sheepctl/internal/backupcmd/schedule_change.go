@@ -16,6 +16,7 @@ import (
 	"golang.org/x/term"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cluster/health/history"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
@@ -45,8 +46,8 @@ func (s *scheduleFlags) apply(ctx context.Context, c *apiclient.Client, streams 
 		return nil, err
 	}
 	info, err := sendChange(ctx, c, streams.ErrOut, change)
-	response, responded := errors.AsType[*apiclient.ResponseError](err)
-	refused := responded && response.Status < http.StatusInternalServerError
+	status := rpc.ResponseStatus(err)
+	refused := status != 0 && status < http.StatusInternalServerError
 	if !refused {
 		recordPassphrase(ctx, c, streams.ErrOut, err)
 	}
@@ -74,8 +75,7 @@ func replacesPassphrase(ctx context.Context, c *apiclient.Client, schedule backu
 		return false, nil
 	}
 	present, err := fetchPassphrase(ctx, c)
-	response, responded := errors.AsType[*apiclient.ResponseError](err)
-	if responded && response.Status == http.StatusConflict && schedule.Revision == 0 {
+	if rpc.ResponseStatus(err) == http.StatusConflict && schedule.Revision == 0 {
 		return false, nil // the cluster has none yet
 	}
 	if err != nil {

@@ -1,9 +1,7 @@
 package survey
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
@@ -13,7 +11,7 @@ import (
 
 	"k8s.io/client-go/rest"
 
-	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 	"github.com/shepherd-project/shepherd/cluster/health/history"
 )
 
@@ -44,27 +42,6 @@ func (c Cluster) postNote(ctx context.Context, url string, note history.Note) er
 	if err != nil {
 		return err
 	}
-	body, err := json.Marshal(note)
-	if err != nil {
-		return err
-	}
-	url = strings.TrimSuffix(url, "/") + history.PathNotes
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(body))
-	if err != nil {
-		return err
-	}
-	req.Header.Set("Content-Type", "application/json")
-	resp, err := client.Do(req)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode == http.StatusOK {
-		return nil
-	}
-	var refusal wire.Error
-	if json.NewDecoder(io.LimitReader(resp.Body, wire.MaxSmall)).Decode(&refusal) != nil {
-		return fmt.Errorf("%s responds with %s", url, resp.Status)
-	}
-	return fmt.Errorf("%s: %s", resp.Status, refusal.Message)
+	req := rpc.Request{Method: http.MethodPost, URL: strings.TrimSuffix(url, "/") + history.PathNotes, Body: note}
+	return rpc.CallInto(ctx, client.Do, req, nil)
 }

@@ -3,7 +3,6 @@ package restore
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -11,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/backupcontent"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/dialogue"
@@ -60,19 +60,12 @@ func (t *restore) changesItself(key fsm.Key) bool {
 
 // stateOf reads all that a running server has. That stays in memory, because it has the CA's key.
 func stateOf(ctx context.Context, s *machine.Service) (*backup.Backup, error) {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+machine.AnyServer+backup.Path, nil)
+	body, err := rpc.Open(ctx, s.Host.HTTPClient().Do, rpc.Request{URL: "https://" + machine.AnyServer + backup.Path})
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("server %s: %w", s.Name(), err)
 	}
-	response, err := s.Host.HTTPClient().Do(request)
-	if err != nil {
-		return nil, err
-	}
-	defer response.Body.Close()
-	if response.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("server %s responds with %s", s.Name(), response.Status)
-	}
-	return backup.ReadPlain(response.Body)
+	defer body.Close()
+	return backup.ReadPlain(body)
 }
 
 // refuseUndeclaredTest is for an unfinished restore that v0.10.0 has begun, and has taken for a possible test. Such a
