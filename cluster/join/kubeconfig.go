@@ -1,7 +1,12 @@
 package join
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
 
 	"k8s.io/client-go/util/keyutil"
 	"sigs.k8s.io/yaml"
@@ -89,4 +94,37 @@ func namingItsType(keyPEM []byte) []byte {
 		return keyPEM
 	}
 	return named
+}
+
+// WriteKubeconfig updates DATA/admin.kubeconfig with the members and the
+// administrator's certificate. If nothing has changed it does not touch the file. The
+// current context is the shared API address, if there is one, or else this server's own
+// address.
+func (h *Home) WriteKubeconfig(address, shared string, servers []wire.Server) error {
+	cert, key, err := h.Admin.PEM()
+	if err != nil {
+		return err
+	}
+	self := wire.Server{ID: h.record.ID, Name: h.record.Name, Address: address}
+	current := self
+	if shared != "" {
+		current = wire.Server{Name: shared, Address: shared}
+		servers = append([]wire.Server{self}, slices.DeleteFunc(slices.Clone(servers), func(s wire.Server) bool { return s.Name == self.Name })...)
+	}
+	if inputs := fmt.Sprintf("%s%v%s%s%v%v", h.CA.BundlePEM(), h.CA.HasBridge(), cert, key, current, servers); inputs != h.kubeconfig.inputs {
+		text, err := Kubeconfig(h.CA, current, servers, cert, key)
+		if err != nil {
+			return err
+		}
+		h.kubeconfig.inputs, h.kubeconfig.text = inputs, string(text)
+	}
+	path := filepath.Join(h.dir, KubeconfigFile)
+	have, err := os.ReadFile(path)
+	if err == nil && string(have) == h.kubeconfig.text {
+		return nil
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("read the kubeconfig: %w", err)
+	}
+	return pki.WriteFile(path, []byte(h.kubeconfig.text))
 }
