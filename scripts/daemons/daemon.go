@@ -5,16 +5,16 @@
 package daemons
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
-	"strconv"
 	"strings"
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/prometheus/procfs"
 
 	"github.com/shepherd-project/shepherd/scripts/machines"
 )
@@ -162,45 +162,27 @@ func (d *Daemon) Tail(count int) string {
 	return strings.Join(lines[max(0, len(lines)-count):], "\n")
 }
 
-// ticks is the kernel's clock of processes: USER_HZ, which is 100 everywhere.
-const ticks = 100
-
 // CPU is the processor time that the running program has used so far.
-func (d *Daemon) CPU() (sum time.Duration, err error) {
-	path := fmt.Sprintf("/proc/%d/stat", d.PID())
-	text, err := os.ReadFile(path)
+func (d *Daemon) CPU() (time.Duration, error) {
+	proc, err := procfs.NewProc(d.PID())
 	if err != nil {
 		return 0, err
 	}
-	_, after, _ := bytes.Cut(text, []byte(") ")) // the name may have blanks
-	f := bytes.Fields(after)
-	if len(f) < 13 {
-		return 0, fmt.Errorf("%s has %d fields", path, len(f))
-	}
-	for _, field := range f[11:13] { // utime and stime
-		n, err := strconv.ParseInt(string(field), 10, 64)
-		if err != nil {
-			return 0, err
-		}
-		sum += time.Duration(n) * time.Second / ticks
-	}
-	return sum, nil
+	stat, err := proc.Stat()
+	return time.Duration(stat.CPUTime() * float64(time.Second)), err
 }
 
 // Memory is the running program's resident memory in bytes.
 func (d *Daemon) Memory() (int, error) {
-	path := fmt.Sprintf("/proc/%d/status", d.PID())
-	status, err := os.ReadFile(path)
+	proc, err := procfs.NewProc(d.PID())
 	if err != nil {
 		return 0, err
 	}
-	for line := range bytes.Lines(status) {
-		if f := strings.Fields(string(line)); len(f) == 3 && f[0] == "VmRSS:" {
-			kb, err := strconv.Atoi(f[1])
-			return kb * 1024, err // the kernel's kB
-		}
+	status, err := proc.NewStatus()
+	if err == nil && status.VmRSS == 0 {
+		err = fmt.Errorf("process %d has no resident memory: it has ended", proc.PID)
 	}
-	return 0, fmt.Errorf("%s has no VmRSS", path)
+	return int(status.VmRSS), err
 }
 
 // FreeAddress is a loopback address for a server that sets SO_REUSEADDR, as those
