@@ -28,8 +28,8 @@ const port = "9876"
 
 // demo is the state of one run.
 type demo struct {
-	bin, image, manifest, kubectl, traefik, report string
-	kills, cuts                                    int
+	bin, image, manifest, kubectl, traefik, keepalived, report string
+	kills, cuts                                                int
 
 	dir string
 
@@ -42,6 +42,7 @@ type demo struct {
 	results results
 
 	traefikAt map[string]string // its URL on each node
+	routers   []router          // the machines with keepalived; the first one has its VIPs
 }
 
 // addHost makes a machine whose daemon will get these arguments.
@@ -58,6 +59,9 @@ func (d *demo) close() error {
 	for _, h := range slices.Concat(d.servers, d.workers) {
 		errs = append(errs, h.Daemon.Kill())
 		<-h.Gone()
+	}
+	for _, r := range d.routers {
+		errs = append(errs, r.close())
 	}
 	errs = append(errs, removeCgroups(filepath.Base(d.dir)), os.RemoveAll(d.dir))
 	return errors.Join(errs...)

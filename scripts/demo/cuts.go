@@ -14,6 +14,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/scripts/daemons"
+	"github.com/shepherd-project/shepherd/scripts/machines"
 )
 
 const (
@@ -32,6 +33,9 @@ const (
 	viaService = "last failed request through the Service"
 	viaVIP     = "last failed request through its VIP"
 	viaTraefik = "last failed request through Traefik"
+	viaProxy   = "slowest request through a live node's proxy"
+	viaShipped = "last failed request through keepalived as shipped"
+	viaTuned   = "last failed request through keepalived at 100 ms"
 	toVerdict  = "verdict on the node"
 	toReplicas = "all replicas Ready again"
 )
@@ -39,7 +43,16 @@ const (
 var cutRows = []struct {
 	name   string
 	target time.Duration
-}{{viaService, 1500 * time.Millisecond}, {viaVIP, 1500 * time.Millisecond}, {viaTraefik, 1500 * time.Millisecond}, {toVerdict, 0}, {toReplicas, 10 * time.Second}}
+}{
+	{viaService, 650 * time.Millisecond},
+	{viaVIP, 950 * time.Millisecond},
+	{viaTraefik, 1500 * time.Millisecond},
+	{viaProxy, 250 * time.Millisecond},
+	{viaShipped, 0},
+	{viaTuned, 0},
+	{toVerdict, 0},
+	{toReplicas, 10 * time.Second},
+}
 
 // cutSteps measure what applications feel when the machine that is leader and VIP owner loses its cable.
 func (d *demo) cutSteps() []step {
@@ -47,8 +60,11 @@ func (d *demo) cutSteps() []step {
 		{"Three machines with both roles and default settings", d.startBothRoles},
 		{"Apply a Deployment of 6 and a Service", d.apply},
 		{"Give it a VIP", d.useServices},
+		{"Make it a site", d.publishSite},
 		{"Start Traefik on every machine", d.startTraefik},
+		{"Start keepalived on three further machines", d.startKeepalived},
 		{fmt.Sprintf("Pull the cable of the leader and VIP owner %d times", d.cuts), d.cutRepeatedly},
+		{"Count the failovers during faults that need none", d.countNeedlessFailovers},
 	}
 }
 
@@ -60,6 +76,18 @@ func (d *demo) startBothRoles(ctx context.Context) error {
 		d.workers = append(d.workers, s.Beside("agent", d.agentArgs(s.Name)...))
 	}
 	return d.startAgents(ctx)
+}
+
+func (d *demo) publishSite(ctx context.Context) error {
+	if err := d.sheepctlEach(ctx, "create ingress site --class=shepherd --default-backend=web:80"); err != nil {
+		return err
+	}
+	for _, w := range d.workers {
+		if err := d.answers(ctx, d.desk, "through the proxy on "+w.Name, "http://"+w.IP+"/"); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (d *demo) cutRepeatedly(ctx context.Context) error {
@@ -134,7 +162,7 @@ func (d *demo) prepareCut(ctx context.Context, victim *daemons.Host, notBefore t
 	}); err != nil {
 		return err
 	}
-	return errors.Join(d.allServersHealthy(ctx), wait(ctx, max(throttle, time.Until(notBefore))))
+	return errors.Join(d.allServersHealthy(ctx), wait(ctx, max(throttle, time.Until(notBefore))), d.awaitFirstRouter(ctx))
 }
 
 // spread replaces the pods until the victim has its share, without waiting for the end of a surplus or for the rebalancer.
@@ -188,7 +216,7 @@ func (d *demo) cut(ctx context.Context, victim *daemons.Host) (c cutResult, err 
 		return c, err
 	}
 	began := time.Now()
-	if err := victim.Unplug(); err != nil {
+	if err := d.eachCable(victim, (*machines.Machine).Unplug); err != nil {
 		return c, err
 	}
 	c.times = map[string]time.Duration{}
@@ -208,7 +236,7 @@ func (d *demo) cut(ctx context.Context, victim *daemons.Host) (c cutResult, err 
 		return c, err
 	}
 	c.returned = time.Now()
-	if err := victim.Plug(); err != nil {
+	if err := d.eachCable(victim, (*machines.Machine).Plug); err != nil {
 		return c, err
 	}
 	if err := until(ctx, 2*time.Minute, "the return of "+victim.Name, func(ctx context.Context) (bool, error) {
@@ -223,6 +251,14 @@ func (d *demo) cut(ctx context.Context, victim *daemons.Host) (c cutResult, err 
 	requests.stop()
 	requests.measure(routes, began, &c)
 	return c, nil
+}
+
+// eachCable does the same to the victim and to the machine that has keepalived's VIPs.
+func (d *demo) eachCable(victim *daemons.Host, do func(*machines.Machine) error) error {
+	if err := do(victim.Machine); err != nil || len(d.routers) == 0 {
+		return err
+	}
+	return do(d.routers[0].Machine)
 }
 
 func (d *demo) verdict(ctx context.Context, node *daemons.Host) (wire.Verdict, error) {
@@ -240,10 +276,14 @@ func (d *demo) routes(ctx context.Context, victim *daemons.Host) ([]route, error
 		return nil, err
 	}
 	routes := []route{{viaVIP, d.desk, d.front.balancer}}
-	for _, w := range d.workers {
-		if w == victim {
-			continue
+	survivors := slices.DeleteFunc(slices.Clone(d.workers), func(h *daemons.Host) bool { return h == victim })
+	routes = append(routes, route{viaProxy, d.desk, "http://" + survivors[0].IP + "/"})
+	if len(d.routers) > 0 {
+		for _, instance := range vrrpInstances {
+			routes = append(routes, route{instance.row, d.desk, instance.url()})
 		}
+	}
+	for _, w := range survivors {
 		routes = append(routes, route{viaService, w.Machine, "http://" + service.Spec.ClusterIP + "/"})
 		if url, ok := d.traefikAt[w.Name]; ok {
 			routes = append(routes, route{viaTraefik, w.Machine, url})

@@ -27,6 +27,7 @@ func main() {
 	kills := flag.Int("kills", 0, "measure instead: kill the leader this often")
 	cuts := flag.Int("cuts", 0, "measure instead: pull the cable of a machine with both roles this often")
 	traefik := flag.String("traefik", "", "a Traefik program to measure with -cuts, if there is one")
+	keepalived := flag.String("keepalived", "", "a keepalived program to measure with -cuts, if there is one")
 	flag.Parse()
 	if min(*kills, *cuts) < 0 || min(*kills, *cuts) > 0 {
 		fmt.Fprintln(os.Stderr, "give a positive number for either -kills or -cuts")
@@ -34,7 +35,8 @@ func main() {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	err := run(ctx, &demo{bin: *bin, image: *image, manifest: *manifest, kubectl: *kubectl, report: *report, kills: *kills, cuts: *cuts, traefik: *traefik})
+	err := run(ctx, &demo{bin: *bin, image: *image, manifest: *manifest, kubectl: *kubectl, report: *report,
+		kills: *kills, cuts: *cuts, traefik: *traefik, keepalived: *keepalived})
 	switch {
 	case ctx.Err() != nil:
 		fmt.Fprintln(os.Stderr, "\ninterrupted; everything was removed")
@@ -52,7 +54,7 @@ func run(ctx context.Context, d *demo) (err error) {
 		return err
 	}
 	// On a machine, relative paths begin at its root.
-	for _, path := range []*string{&d.bin, &d.image, &d.manifest, &d.kubectl, &d.traefik, &d.report} {
+	for _, path := range []*string{&d.bin, &d.image, &d.manifest, &d.kubectl, &d.traefik, &d.keepalived, &d.report} {
 		if *path == "" {
 			continue
 		}

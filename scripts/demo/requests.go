@@ -25,8 +25,9 @@ type route struct {
 type requests struct {
 	stop func() // waits for those in flight
 
-	mu     sync.Mutex
-	failed []failure
+	mu      sync.Mutex
+	failed  []failure
+	slowest map[string]time.Duration // by route
 }
 
 type failure struct {
@@ -37,7 +38,7 @@ type failure struct {
 func startRequests(ctx context.Context, routes []route) *requests {
 	sending, stop := context.WithCancel(ctx)
 	var running sync.WaitGroup
-	r := &requests{stop: func() { stop(); running.Wait() }}
+	r := &requests{stop: func() { stop(); running.Wait() }, slowest: map[string]time.Duration{}}
 	for _, to := range routes {
 		running.Go(func() {
 			for wait(sending, requestInterval) == nil {
@@ -52,9 +53,12 @@ func (r *requests) send(ctx context.Context, to route) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	sent := time.Now()
-	if _, err := to.from.Get(ctx, to.url); err != nil {
-		r.mu.Lock()
-		defer r.mu.Unlock()
+	_, err := to.from.Get(ctx, to.url)
+	took := time.Since(sent)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.slowest[to.name] = max(r.slowest[to.name], took)
+	if err != nil {
 		r.failed = append(r.failed, failure{to.name, sent, time.Now()})
 	}
 }
@@ -73,6 +77,7 @@ func (r *requests) measure(routes []route, cut time.Time, c *cutResult) {
 	}
 	for _, f := range r.failed {
 		switch {
+		case isKeepalived(f.route) && (f.ended.Before(cut) || f.sent.After(c.returned)): // the counts are Shepherd's
 		case f.ended.Before(cut):
 			c.failedBefore++
 		case f.sent.After(c.returned):
@@ -80,5 +85,8 @@ func (r *requests) measure(routes []route, cut time.Time, c *cutResult) {
 		default:
 			c.times[f.route] = max(c.times[f.route], f.sent.Sub(cut))
 		}
+	}
+	if took, measured := r.slowest[viaProxy]; measured { // its requests are delayed, and do not fail
+		c.times[viaProxy] = took
 	}
 }
