@@ -156,6 +156,7 @@ type Manager struct {
 	tunnel        tunnel
 
 	closeWaitWarning, tableSizeWarning sync.Once
+	evictionWarning                    sync.Once
 }
 
 // New opens the records in the run directory.

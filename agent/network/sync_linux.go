@@ -83,6 +83,7 @@ func (m *Manager) SyncRules(ctx context.Context) error {
 	}
 	_, err = m.syncLocked(ctx)
 	m.keepHalfClosed()
+	m.keepNeighbours()
 	m.growConntrackTable(netfilterSysctls)
 	return errors.Join(err, m.checkConntrackCapacity(ctx))
 }
