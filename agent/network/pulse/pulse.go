@@ -2,7 +2,7 @@
 //
 // It sends ICMP echo requests, and TCP SYNs to a peer that misses one, because firewalls block or limit
 // ICMP. The kernel replies to both, so an agent that is stopped, upgraded or starved causes no alarm. A
-// few peers are probed five times a second, and the others in rotation, so the traffic does not grow with
+// few peers are probed ten times a second, and the others in rotation, so the traffic does not grow with
 // the cluster. A peer that has never replied does not fail: its firewall may drop all probes.
 package pulse
 

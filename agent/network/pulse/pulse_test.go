@@ -110,11 +110,38 @@ func TestWhoIsLost(t *testing.T) {
 	want("an outage does not lengthen the timeout", "1")
 }
 
+// outage silences a peer from some time after a probe. It returns when the peer has failed, or 0 if it never has.
+func outage(afterProbe, length time.Duration) (failedAfter time.Duration) {
+	s := newNetwork(5)
+	cut := s.now.Add(time.Second + afterProbe)
+	s.down = func(ip netip.Addr) bool { return ip == address(0) && s.now.After(cut) && s.now.Sub(cut) < length }
+	for s.now.Sub(cut) < 2*time.Second {
+		stepAt := s.now
+		if s.run(0); s.failures > 0 {
+			return stepAt.Sub(cut)
+		}
+	}
+	return 0
+}
+
+// The VIP and the cluster IPs wait for this, and must be back before a client repeats its SYN after a second.
+func TestTimeToAFailure(t *testing.T) {
+	const ms = time.Millisecond
+	for afterProbe := time.Duration(0); afterProbe < 200*ms; afterProbe += 10 * ms {
+		if took := outage(afterProbe, time.Hour); took < 600*ms || took > 700*ms {
+			t.Errorf("cut %v after a probe, the peer fails after %v, want 600 to 700 ms", afterProbe, took)
+		}
+		if took := outage(afterProbe, 550*ms); took != 0 {
+			t.Errorf("cut for 550 ms, from %v after a probe, the peer fails after %v", afterProbe, took)
+		}
+	}
+}
+
 func TestNoAlarmOnABadNetwork(t *testing.T) {
 	for _, c := range []struct {
 		loss float64
 		rtt  time.Duration
-	}{{0.05, 0}, {0, 80 * time.Millisecond}, {0.05, 80 * time.Millisecond}, {0.1, 300 * time.Millisecond}} {
+	}{{0.05, 0}, {0.1, 0}, {0, 150 * time.Millisecond}, {0, 80 * time.Millisecond}, {0.05, 80 * time.Millisecond}, {0.1, 300 * time.Millisecond}} {
 		s := newNetwork(10)
 		s.loss, s.rtt = c.loss, c.rtt
 		s.run(20 * time.Minute)
@@ -146,12 +173,12 @@ func TestProbeTrafficIsConstant(t *testing.T) {
 	for _, n := range []int{10, 500, 5000} {
 		s := newNetwork(n)
 		s.run(time.Minute - round)
-		if rate := s.probes / 60; rate != 35 {
-			t.Errorf("%d probes a second with %d peers, want 35", rate, n)
+		if rate := s.probes / 60; rate != 60 {
+			t.Errorf("%d probes a second with %d peers, want 60", rate, n)
 		}
 		s.probes, s.down = 0, func(netip.Addr) bool { return true }
 		s.run(time.Minute)
-		if s.probes/60 > 120 {
+		if s.probes/60 > 160 {
 			t.Errorf("%d probes a second with %d dead peers", s.probes/60, n)
 		}
 	}
@@ -162,7 +189,7 @@ func TestPeerThatNeverReplies(t *testing.T) {
 	list[address(1)] = Peer{Name: "1", Frequent: true, PodAddress: address(101)}
 	s.watch.SetPeers(list)
 	s.down = func(ip netip.Addr) bool { return ip != address(0) }
-	s.run(400 * time.Millisecond)
+	s.run(600*time.Millisecond - round)
 	if s.failures > 0 {
 		t.Fatalf("before the timeout: %v", s.silent)
 	}

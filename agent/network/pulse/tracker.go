@@ -11,17 +11,18 @@ import (
 )
 
 const (
-	// round is the time between two probes of a frequent peer. After a miss it is retry.
-	round, retry = 200 * time.Millisecond, 50 * time.Millisecond
+	// round is the time between two probes of a frequent peer. After a miss it is retry. A failure goes
+	// unnoticed until the next probe, so a shorter round gains time without shortening the evidence.
+	round, retry = 100 * time.Millisecond, 50 * time.Millisecond
 	// suspectAfter and failAfter are consecutive misses: 350 and 600 ms on a good network. Timeouts
 	// count probes, not time, so an observer that was paused accuses nobody.
-	suspectAfter, failAfter = 4, 9
+	suspectAfter, failAfter = 6, 11
 	// absentAfter is the misses of a peer that has never replied: 600 ms, because it gets no retries.
-	absentAfter = 3
+	absentAfter = 6
 	// maxSlack is how many more misses a lossy or slow path may get. A longer gap was an outage.
 	maxSlack = 20
 	// slackDecay is applied with each reply: a half-life of 14 s.
-	slackDecay = 0.99
+	slackDecay = 0.995
 	// rotationStep is how many other peers a round probes, and maxPending how many of them may await a reply.
 	rotationStep, maxPending = int(20 * round / Interval), 8
 )
