@@ -74,6 +74,7 @@ type claim struct {
 	forced    bool
 	rivalSeen time.Time // when it last did
 
+	vacancy   vacancy
 	rival     rival
 	router    macAddr   // replies for the VIP without having it, or is zero
 	nextCheck time.Time // when the owner next asks for a rival
@@ -86,6 +87,7 @@ func (c *claim) set(now time.Time, want Claim) {
 	} else if !c.held && len(c.From) == 0 && len(want.From) > 0 && c.conflicts > 0 {
 		c.next = now // no need to wait out the backoff
 	}
+	c.followVacancy(now, want)
 	c.Claim, c.inherited = want, c.inherited || !want.Mine
 }
 
@@ -93,11 +95,14 @@ func (c *claim) setIsolated(now time.Time, isolated bool) {
 	if isolated && !c.isolated && c.held {
 		c.reconfirm(now)
 	}
+	if isolated {
+		c.vacancy.abandon() // no reply would arrive
+	}
 	c.isolated = isolated
 }
 
-// idle reports whether this machine neither has nor wants the VIP.
-func (c *claim) idle() bool { return !c.held && !c.Mine }
+// idle reports whether this machine neither has, wants nor expects the VIP.
+func (c *claim) idle() bool { return !c.held && !c.Mine && !c.Expected }
 
 // tick does what is due.
 func (c *claim) tick(now time.Time) action {
@@ -105,6 +110,8 @@ func (c *claim) tick(now time.Time) action {
 		return 0
 	}
 	switch {
+	case c.onlyExpects():
+		return c.checkVacancy(now)
 	case c.held && !c.Mine:
 		c.next = now.Add(time.Second)
 		return c.offer(now)
@@ -193,6 +200,10 @@ func (c *claim) receive(now time.Time, p packet) action {
 	switch {
 	case c.held:
 		return c.receiveAsOwner(now, p)
+	case c.onlyExpects():
+		if p.sender == c.addr {
+			c.vacancy.abandon()
+		}
 	case p.isProbe() && p.target == c.addr:
 		if p.from == c.conflictMAC && !c.isDeposed(now) {
 			return c.takeOver(now, true)

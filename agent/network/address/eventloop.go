@@ -189,6 +189,7 @@ func (loop *eventLoop) syncInterface(now time.Time, v *vipState, machine *links,
 		v.reconfirm(now)
 	}
 	switch {
+	case v.onlyExpects():
 	case v.muted: // it is wanted here again
 		return loop.unmute(v)
 	case v.held && v.unconfirmed && !iface.assigned:

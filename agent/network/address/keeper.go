@@ -8,6 +8,7 @@
 // Invariant: a VIP is never taken from a foreign host that responds. A successor first runs address
 // conflict detection (RFC 5227). If a machine was configured with the address by hand, it keeps the
 // address, and the log names it. The owner repeats that detection, and reports a host that has come later (rival.go).
+// A standby runs it while the cluster still decides about a silent owner (vacancy.go).
 //
 // Invariant: a VIP has an owner throughout a planned move. The old owner keeps serving, and signals its
 // consent by sending a probe for the VIP. The successor then announces the VIP, and the old owner releases
@@ -63,6 +64,9 @@ type Claim struct {
 	// Mine makes this machine the owner. Otherwise it keeps the VIP only until another machine announces
 	// it.
 	Mine bool
+	// Expected says that the owner seems to have failed, and that this machine would be the next one. It then
+	// begins its conflict detection, and claims nothing.
+	Expected bool
 	// From lists machines from which the VIP may be taken although they still respond for it.
 	From []netip.Addr
 	// Lifetime, if not 0, replaces that of the Config. It counts in whole seconds, and as at least MinLifetime.
@@ -73,7 +77,8 @@ type Claim struct {
 }
 
 func (c Claim) equal(o Claim) bool {
-	return c.Mine == o.Mine && slices.Equal(c.From, o.From) && c.Lifetime == o.Lifetime && c.Handover == o.Handover
+	sameRole := c.Mine == o.Mine && c.Expected == o.Expected
+	return sameRole && slices.Equal(c.From, o.From) && c.Lifetime == o.Lifetime && c.Handover == o.Handover
 }
 
 // Keeper is the VIP manager of this machine. Its methods are safe for concurrent use.

@@ -14,7 +14,7 @@ type DetachedObserver struct{ observer *observer }
 
 // NewDetachedObserver uses only NodeName, Servers and Heartbeat of cfg.
 func NewDetachedObserver(cfg Config) DetachedObserver {
-	return DetachedObserver{newObserver(&cfg, noSteering{}, func(bool) {})}
+	return DetachedObserver{newObserver(&cfg, noSteering{}, noStandby{})}
 }
 
 // Watch returns what decides the probes. The caller sends them.
@@ -29,3 +29,9 @@ type noSteering struct{}
 
 func (noSteering) setUnreachable(map[string]bool)       {}
 func (noSteering) setSilentServers(map[netip.Addr]bool) {}
+
+type noStandby struct{}
+
+func (noStandby) watchedOwners() []string     { return nil }
+func (noStandby) setSuspects(map[string]bool) {}
+func (noStandby) setIsolated(bool)            {}

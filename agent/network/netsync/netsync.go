@@ -70,7 +70,8 @@ func New(cfg Config) *Syncer {
 	cfg.Network.UseServices(services)
 	cfg.Network.UsePolicies(policies)
 	nftables := &nftablesSyncer{network: cfg.Network, problems: cfg.Problems, metrics: services.metrics, logger: logger}
-	routes := &routeSyncer{cfg: &cfg, services: services, logger: cfg.Logger.Named("nodes"), nftables: nftables, observer: newObserver(&cfg, services, cfg.VIPs.setIsolated)}
+	observer := newObserver(&cfg, services, cfg.VIPs)
+	routes := &routeSyncer{cfg: &cfg, services: services, logger: cfg.Logger.Named("nodes"), nftables: nftables, observer: observer}
 	return &Syncer{cfg: &cfg, services: services, policies: policies, nftables: nftables, routes: routes}
 }
 

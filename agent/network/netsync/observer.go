@@ -39,6 +39,15 @@ type steering interface {
 	setSilentServers(map[netip.Addr]bool)
 }
 
+// standby prepares the failover of VIPs; see VIPs.
+type standby interface {
+	// watchedOwners returns the few nodes whose VIPs this node would get.
+	watchedOwners() []string
+	setSuspects(nodes map[string]bool)
+	// setIsolated is told whether this node seems to be cut off.
+	setIsolated(bool)
+}
+
 // observer probes other machines, and acts on their silence: it reports its subjects to the servers,
 // steers this node's own connections away, and leaves a server whose machine is gone.
 type observer struct {
@@ -46,7 +55,7 @@ type observer struct {
 	servers   Servers
 	heartbeat Heartbeat
 	steering  steering
-	isolate   func(bool)      // is told whether this node seems to be cut off
+	standby   standby
 	routes    chan<- struct{} // is kicked when isSilent changes; may be nil
 	watch     *pulse.Watch
 
@@ -59,8 +68,8 @@ type observer struct {
 	failedServers map[netip.Addr]bool
 }
 
-func newObserver(cfg *Config, steering steering, isolate func(bool)) *observer {
-	o := &observer{node: cfg.NodeName, servers: cfg.Servers, heartbeat: cfg.Heartbeat, steering: steering, isolate: isolate}
+func newObserver(cfg *Config, steering steering, standby standby) *observer {
+	o := &observer{node: cfg.NodeName, servers: cfg.Servers, heartbeat: cfg.Heartbeat, steering: steering, standby: standby}
 	o.routes = cfg.Routes
 	o.watch = pulse.NewWatch(o.setSilent)
 	return o
@@ -77,9 +86,11 @@ func (o *observer) setNodes(nodes []*corev1.Node, others map[netip.Addr]string) 
 	}
 	podAddresses := podAddressesOf(nodes)
 	peers := make(map[netip.Addr]pulse.Peer, len(others))
+	owners := o.standby.watchedOwners()
 	for ip, name := range others {
 		_, subject := o.subjects[name]
-		if peers[ip] = (pulse.Peer{Name: name, Frequent: subject, PodAddress: podAddresses[name]}); subject {
+		peers[ip] = pulse.Peer{Name: name, Frequent: subject || slices.Contains(owners, name), PodAddress: podAddresses[name]}
+		if subject {
 			o.subjects[name] = ip
 		}
 	}
@@ -119,6 +130,13 @@ func (o *observer) setSilent(silent map[netip.Addr]pulse.Silence) {
 		}
 	}
 	o.reportLocked()
+	suspects := map[string]bool{}
+	for _, s := range silent {
+		if stopped(s) {
+			suspects[s.Name] = true
+		}
+	}
+	o.standby.setSuspects(suspects)
 	if failed := pulse.Failed(silent); !maps.Equal(failed, o.failed) {
 		o.failed = failed
 		o.steering.setUnreachable(failed)
@@ -169,7 +187,7 @@ func (o *observer) reportLocked() {
 			}
 		}
 	}
-	o.isolate(lost > 1 && lost == len(o.subjects))
+	o.standby.setIsolated(lost > 1 && lost == len(o.subjects))
 	for name, s := range report {
 		if s.State == wire.ProbeFailed && lost > 1 && 2*lost > len(o.subjects) {
 			s.State = wire.ProbeSuspect

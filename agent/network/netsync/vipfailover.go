@@ -30,6 +30,8 @@ const (
 	restartLifetime = 10 * time.Second
 	// maxPreviousOwners limits the nodes that are asked whether a conflicting MAC address is theirs.
 	maxPreviousOwners = 32
+	// maxWatchedOwners limits the nodes that a standby probes in every round, beside its subjects.
+	maxWatchedOwners = 4
 )
 
 // Proxy is the ingress proxy; see proxysync.Syncer.
@@ -82,6 +84,10 @@ func (v *VIPs) claimLocked() {
 	if v.all == nil {
 		return // it keeps what the previous agent had
 	}
+	v.keeper.Set(v.claimsLocked())
+}
+
+func (v *VIPs) claimsLocked() map[netip.Addr]address.Claim {
 	state := nodeState{serversLost: v.cfg.Unacknowledged() > serversLostAfter, isolated: v.isolated, stopped: v.stopped}
 	if v.expectsSuccessor {
 		state.restarting = v.nodesWith(lbstatus.NodeRestarting)
@@ -89,13 +95,44 @@ func (v *VIPs) claimLocked() {
 	claims, held := make(map[netip.Addr]address.Claim, len(v.all)), v.keeper.Held()
 	for ip, a := range v.all {
 		claim := address.Claim{Mine: a.mine, Lifetime: state.lifetime(a), Handover: a.Handover}
+		claim.Expected = v.standsBy(a) && v.suspects[a.owner]
 		// Without servers this node may have a successor by now, and must not take the VIP from that.
 		if a.mine && a.From != "" && !state.serversLost && !slices.Contains(held, ip) {
 			claim.From = slices.Concat(v.members[a.From], v.oldest)
 		}
 		claims[ip] = claim
 	}
-	v.keeper.Set(claims)
+	return claims
+}
+
+func (v *VIPs) standsBy(a assignment) bool { return !a.mine && a.Standby == v.cfg.NodeName }
+
+func (v *VIPs) watchedOwners() []string {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.watchedOwnersLocked()
+}
+
+func (v *VIPs) watchedOwnersLocked() []string {
+	var owners []string
+	for _, a := range v.all {
+		if v.standsBy(a) {
+			owners = append(owners, a.owner)
+		}
+	}
+	slices.Sort(owners)
+	owners = slices.Compact(owners)
+	return owners[:min(len(owners), maxWatchedOwners)]
+}
+
+// setSuspects makes a standby expect the VIPs of those nodes at once.
+func (v *VIPs) setSuspects(nodes map[string]bool) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.suspects = nodes
+	if v.involved {
+		v.claimLocked()
+	}
 }
 
 // recordMembersLocked keeps the addresses of the VIPs' owners and previous owners, also if their Nodes are

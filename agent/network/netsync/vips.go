@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/shepherd-project/shepherd/agent/host/loop"
 	"github.com/shepherd-project/shepherd/agent/host/problem"
 	"github.com/shepherd-project/shepherd/agent/network/address"
 	"github.com/shepherd-project/shepherd/agent/upstream/events"
@@ -43,6 +45,8 @@ type VIPs struct {
 	proxy   Proxy                                   // nil until SetProxy
 	members map[string][]netip.Addr                 // see recordMembersLocked
 	oldest  []netip.Addr
+	// suspects are the nodes that have stopped responding to this node's probes.
+	suspects map[string]bool
 	// involved is set if this node is the owner or the standby of a VIP.
 	involved, isolated, stopped bool
 	// expectsSuccessor is set at a restart, if another node would get the VIPs should that fail.
@@ -147,7 +151,11 @@ func (w *Services) applyVIPs(h *vipTable) {
 	v := w.cfg.VIPs
 	v.mu.Lock()
 	defer v.mu.Unlock()
+	watched := v.watchedOwnersLocked()
 	v.all, v.owners, v.involved = all, h.owners(), involved
+	if !slices.Equal(watched, v.watchedOwnersLocked()) {
+		loop.Kick(w.cfg.Routes) // which chooses whom to probe
+	}
 	if involved {
 		v.recordMembersLocked()
 	}
