@@ -42,10 +42,9 @@ var backendKeepAlive = net.KeepAliveConfig{Enable: true, Idle: 10 * time.Second,
 type transports struct{ http1, h2c, https *http.Transport }
 
 func newTransports() transports {
-	dialer := &net.Dialer{Timeout: connectTimeout, KeepAliveConfig: backendKeepAlive}
 	pool := func() *http.Transport {
 		return &http.Transport{
-			DialContext: dialer.DialContext, Protocols: &http.Protocols{}, DisableCompression: true,
+			DialContext: dialForRequest, Protocols: &http.Protocols{}, DisableCompression: true,
 			MaxIdleConns: 4096, MaxIdleConnsPerHost: 1024, IdleConnTimeout: backendIdleTimeout,
 			TLSHandshakeTimeout: connectTimeout, ExpectContinueTimeout: time.Second, MaxResponseHeaderBytes: 256 << 10,
 			// By default, each client that reads slowly could make the proxy hold 4 MiB.
@@ -87,6 +86,9 @@ type attempt struct {
 	sent atomic.Bool
 	// final: a request that is not idempotent was sent by HTTP/2.
 	final atomic.Bool
+	// mayLeave allows an early try. mark is set while TCP may not have acknowledged a GET or a HEAD.
+	mayLeave bool
+	mark     atomic.Pointer[sendMark]
 }
 
 // retrier is the http.RoundTripper that tries one endpoint after another.
@@ -103,7 +105,7 @@ func (retrier) RoundTrip(out *http.Request) (*http.Response, error) {
 		if x.tried = append(x.tried, e); len(x.tried) > 1 {
 			x.server.retries.Add(1)
 		}
-		a := &attempt{x: x, endpoint: e}
+		a := &attempt{x: x, endpoint: e, mayLeave: x.allowsEarlyTry(e)}
 		if len(x.tried) == 1 {
 			a.assignment = x.assignment
 		}
@@ -124,9 +126,16 @@ func (retrier) RoundTrip(out *http.Request) (*http.Response, error) {
 		if out.Context().Err() != nil || errors.Is(err, errTimeout) {
 			break
 		}
-		if a.connected.Load() {
+		leftEarly := errors.Is(err, errSilent)
+		if leftEarly {
+			x.left = e
+		}
+		switch {
+		case a.connected.Load():
 			sends++
-		} else {
+		case leftEarly:
+			e.probe()
+		default:
 			e.failing.Store(true)
 		}
 		if !a.repeatable() {
@@ -144,6 +153,9 @@ func (a *attempt) send(template *http.Request) (*http.Response, error) {
 	if timeout := x.rule.BackendTimeout; timeout > 0 {
 		timer := time.AfterFunc(timeout, func() { cancel(errTimeout) })
 		context.AfterFunc(ctx, func() { timer.Stop() })
+	}
+	if a.mayLeave {
+		ctx = context.WithValue(ctx, earlyDial{}, a.endpoint)
 	}
 	transport, scheme := x.server.transports.choose(x.target.backend, template, isGRPC(x.request))
 	out := template.WithContext(httptrace.WithClientTrace(ctx, a.trace(transport)))
@@ -177,7 +189,9 @@ func (a *attempt) trace(transport *http.Transport) *httptrace.ClientTrace {
 	trace := &httptrace.ClientTrace{
 		GetConn: func(string) { a.connected.Store(a.final.Load()) },
 		GotConn: func(info httptrace.GotConnInfo) {
-			a.x.backendConn.Store(tcpBelow(info.Conn))
+			conn := tcpBelow(info.Conn)
+			a.x.backendConn.Store(conn)
+			a.markSend(conn)
 			a.connected.Store(true)
 			a.streamed.Store(true)
 			if a.final.Load() {
@@ -227,6 +241,10 @@ func (a *attempt) watch(idle time.Duration, awaitsClient bool) {
 	}
 	if a.endpoint.lost() && a.repeatable() && len(x.tried) < maxSends && x.target.backend.hasOther(x.tried) {
 		a.cancel(errLost)
+		return
+	}
+	if a.isUnacknowledged() {
+		a.cancel(errSilent)
 		return
 	}
 	timeout := x.responseTimeout()

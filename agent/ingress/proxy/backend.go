@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"context"
 	"errors"
 	"net"
 	"net/netip"
@@ -54,6 +55,8 @@ type endpoint struct {
 	stalled   atomic.Bool
 	responses atomic.Uint64
 	probing   atomic.Bool
+	// connectTime is the duration of a recent connect.
+	connectTime atomic.Int64
 	// lastSuccess is the time of its last good response, from processStart, or zero.
 	lastSuccess atomic.Int64
 	// pairing is set while the leader watches a rollout of its pod.
@@ -136,7 +139,7 @@ func (e *endpoint) probe() {
 		return
 	}
 	go func() {
-		c, err := net.DialTimeout("tcp", e.address, probeTimeout)
+		c, err := e.dial(context.Background(), &net.Dialer{Timeout: probeTimeout})
 		var timeout net.Error
 		e.failing.Store(err != nil)
 		e.silent.Store(errors.As(err, &timeout) && timeout.Timeout() || errors.Is(err, syscall.EHOSTUNREACH) || errors.Is(err, syscall.ENETUNREACH))

@@ -46,6 +46,7 @@ type exchange struct {
 	target    *target
 	preferred *endpoint // is tried first
 	tried     []*endpoint
+	left      *endpoint // for an early try, or nil
 	holdsSlot bool
 	checks    []*accessCheck
 	// resumed: the request belongs to a session, which began at sessionStart in Unix seconds.

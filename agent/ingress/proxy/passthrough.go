@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"bytes"
+	"context"
 	"crypto/tls"
 	"errors"
 	"io"
@@ -83,18 +84,28 @@ func peekServerName(c *conn) (name string) {
 // dialBackend also returns the last endpoint that it has tried, or nil.
 func dialBackend(b *backend) (_ *net.TCPConn, last *endpoint, err error) {
 	err = errNoEndpoint
+	var left *endpoint // for an early try
 	for tried := []*endpoint(nil); b != nil && len(tried) < maxSends; {
-		e := b.pick(tried)
+		e := b.pickAfter(tried, left)
 		if e == nil {
 			break
 		}
 		tried = append(tried, e)
 		last = e
-		var c net.Conn
-		if c, err = net.DialTimeout("tcp", e.address, connectTimeout); err == nil {
-			return c.(*net.TCPConn), e, nil
+		dial := e.dial
+		if len(tried) == 1 && b.hasWorking(tried) {
+			dial = e.dialBriefly
 		}
-		e.failing.Store(true)
+		var c net.Conn
+		switch c, err = dial(context.Background(), &net.Dialer{Timeout: connectTimeout}); {
+		case err == nil:
+			return c.(*net.TCPConn), e, nil
+		case errors.Is(err, errSilent):
+			left = e
+			e.probe()
+		default:
+			e.failing.Store(true)
+		}
 	}
 	return nil, last, err
 }

@@ -103,7 +103,7 @@ func (x *exchange) nextEndpoint() *endpoint {
 		}
 		e.probe()
 	}
-	picked := x.target.backend.pick(x.tried)
+	picked := x.target.backend.pickAfter(x.tried, x.left)
 	if picked != nil && len(x.tried) == 0 {
 		return x.assign(picked)
 	}

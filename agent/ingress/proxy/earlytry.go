@@ -1,0 +1,147 @@
+package proxy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"slices"
+	"time"
+)
+
+// An early try sends a request to another endpoint long before the cluster has a verdict on a dead machine. It needs
+// the silence of the endpoint's kernel, which a slow process does not cause:
+//
+//   - A connect has no response. Nothing was sent, so any request may go elsewhere.
+//   - TCP has not acknowledged a GET or a HEAD. The request may still have arrived, so no other method may be repeated.
+//
+// One lost packet looks the same. So the endpoint stays in use, also as the request's last resort, unless a probe fails.
+// A request gets one early try, and none away from the endpoint of its session.
+
+// silenceLimit is how long a kernel may be silent, beyond two round trips. Linux delays an ACK by 40 ms, or by one
+// round trip. With the watchdog's tick, an early try begins within 250 ms.
+const silenceLimit = 150 * time.Millisecond
+
+var errSilent = fmt.Errorf("%w: its machine does not respond", errLost)
+
+// earlyDial is the key of a context's value: the *endpoint whose connect may end with errSilent.
+type earlyDial struct{}
+
+var backendDialer = &net.Dialer{Timeout: connectTimeout, KeepAliveConfig: backendKeepAlive}
+
+// dialForRequest is the dial of the connection pools. An early try ends the dial and not the request, because the
+// request might get another connection at that moment.
+func dialForRequest(ctx context.Context, network, address string) (net.Conn, error) {
+	if e, ok := ctx.Value(earlyDial{}).(*endpoint); ok {
+		return e.dialBriefly(ctx, backendDialer)
+	}
+	return backendDialer.DialContext(ctx, network, address)
+}
+
+// dialBriefly returns errSilent if the connect takes much longer than the last one.
+func (e *endpoint) dialBriefly(ctx context.Context, dialer *net.Dialer) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, silenceLimit+2*time.Duration(e.connectTime.Load()))
+	defer cancel()
+	c, err := e.dial(ctx, dialer)
+	if timeout, ok := errors.AsType[net.Error](err); ok && timeout.Timeout() {
+		return nil, errSilent
+	}
+	return c, err
+}
+
+// dial connects, and records how long that has taken.
+func (e *endpoint) dial(ctx context.Context, dialer *net.Dialer) (net.Conn, error) {
+	began := time.Now()
+	c, err := dialer.DialContext(ctx, "tcp", e.address)
+	if err == nil {
+		e.connectTime.Store(int64(time.Since(began)))
+	}
+	return c, err
+}
+
+// allowsEarlyTry reports whether the request may leave the endpoint that it is about to try.
+func (x *exchange) allowsEarlyTry(e *endpoint) bool {
+	isBound := x.pin != nil || e == x.preferred
+	return !isBound && x.left == nil && x.target.backend.hasWorking(x.tried)
+}
+
+// hasWorking reports whether an endpoint that was not tried has no sign of a fault.
+func (b *backend) hasWorking(tried []*endpoint) bool {
+	return slices.ContainsFunc(b.set.Load().usable, func(e *endpoint) bool {
+		return !e.failing.Load() && !e.stalled.Load() && !slices.Contains(tried, e)
+	})
+}
+
+// pickAfter is pick for a request that has left an endpoint early; left may be nil. It prefers the pods of other
+// machines, and returns to left before it takes an endpoint with a fault.
+func (b *backend) pickAfter(tried []*endpoint, left *endpoint) *endpoint {
+	if left == nil {
+		return b.pick(tried)
+	}
+	avoided := slices.Clone(tried)
+	machine := podCIDROf(left.addrPort.Addr())
+	for _, e := range b.set.Load().usable {
+		if machine.Contains(e.addrPort.Addr()) {
+			avoided = append(avoided, e)
+		}
+	}
+	if b.hasWorking(avoided) {
+		return b.pick(avoided)
+	}
+	if b.hasWorking(tried) {
+		return b.pick(tried)
+	}
+	first := slices.Index(tried, left)
+	return b.pick(slices.Delete(slices.Clone(tried), first, first+1))
+}
+
+// podCIDROf guesses the pod CIDR of an address's node, by the default sizes. A wrong guess only changes the order of tries.
+func podCIDROf(ip netip.Addr) netip.Prefix {
+	if ip.Is4() {
+		return netip.PrefixFrom(ip, 24)
+	}
+	return netip.PrefixFrom(ip, 64)
+}
+
+// sendMark is the state of a connection just before a request is written to it. In HTTP/2, other requests share it.
+type sendMark struct {
+	conn *net.TCPConn
+	at   time.Time
+	// written counts what precedes the request, as TCP counts acknowledged bytes: with one for the SYN.
+	written uint64
+	// wasUnanswered belongs to the watchdog.
+	wasUnanswered bool
+}
+
+// markSend is called when the attempt has its connection.
+func (a *attempt) markSend(conn *net.TCPConn) {
+	method := a.x.request.Method
+	isRead := (method == http.MethodGet || method == http.MethodHead) && a.x.body == nil
+	if !a.mayLeave || !isRead || conn == nil {
+		return
+	}
+	if info, err := tcpInfo(conn); err == nil { // otherwise the request is about to fail
+		written := 1 + info.Bytes_sent - info.Bytes_retrans + uint64(info.Notsent_bytes)
+		a.mark.Store(&sendMark{conn: conn, at: time.Now(), written: written})
+	}
+}
+
+// isUnacknowledged is called at each tick of the watchdog. The request must be in flight at two ticks, because a
+// starved proxy may have written it only just before the first.
+func (a *attempt) isUnacknowledged() bool {
+	mark := a.mark.Load()
+	if mark == nil {
+		return false
+	}
+	info, err := tcpInfo(mark.conn)
+	if err != nil || info.Bytes_acked > mark.written {
+		a.mark.CompareAndSwap(mark, nil)
+		return false
+	}
+	wasUnanswered := mark.wasUnanswered
+	mark.wasUnanswered = info.Unacked > 0
+	roundTrip := time.Duration(info.Rtt) * time.Microsecond
+	return wasUnanswered && time.Since(mark.at) >= silenceLimit+2*roundTrip
+}

@@ -1,0 +1,181 @@
+package proxy
+
+import (
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/shepherd-project/shepherd/api/ingress/routetable"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
+)
+
+// mortal is a backend whose kernel can be made to drop packets.
+type mortal struct {
+	address  netip.AddrPort
+	listener *net.TCPListener
+	conns    sync.Map
+}
+
+func newMortal(t *testing.T, ip string) *mortal {
+	testenv.Root(t) // for a filter on a TCP socket
+	var plainTCP net.ListenConfig
+	plainTCP.SetMultipathTCP(false) // which takes no socket filter
+	m := &mortal{listener: must(plainTCP.Listen(t.Context(), "tcp", ip+":0")).(*net.TCPListener)}
+	m.address = addressOf(m.listener.Addr())
+	s := &httptest.Server{Listener: m.listener, Config: &http.Server{Handler: says("mortal"), Protocols: &http.Protocols{}}}
+	s.Config.Protocols.SetHTTP1(true)
+	s.Config.Protocols.SetUnencryptedHTTP2(true)
+	s.Config.ConnState = func(c net.Conn, _ http.ConnState) { m.conns.Store(c, nil) }
+	s.Start()
+	t.Cleanup(func() { s.CloseClientConnections(); s.Close() })
+	return m
+}
+
+// setSilent filters one socket, unless it is closed.
+func setSilent(socket syscall.Conn, silent bool) {
+	filter := unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K, K: 1 << 20}
+	if silent {
+		filter.K = 0
+	}
+	_ = must(socket.SyscallConn()).Control(func(fd uintptr) {
+		must(0, unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: 1, Filter: &filter}))
+	})
+}
+
+// silenceConnections leaves the listener alone, so that no probe finds a fault.
+func (m *mortal) silenceConnections(silent bool) {
+	for c := range m.conns.Range {
+		setSilent(c.(*net.TCPConn), silent)
+	}
+}
+
+// aimAt makes round robin choose an endpoint next, and returns it.
+func (f *fixture) aimAt(index int) *endpoint {
+	b := f.server.routes.Load().backends["web"]
+	usable := b.set.Load().usable
+	b.turn.Store(uint64(index + len(usable) - 1))
+	return usable[index]
+}
+
+// withoutProbes keeps the slower ways out of a test: only an early try can leave the endpoint.
+func withoutProbes(e *endpoint) { e.probing.Store(true) }
+
+// keepConnections lets a test reuse a connection however slow the machine is.
+func (f *fixture) keepConnections() {
+	f.server.transports.http1.IdleConnTimeout = 0
+	f.server.transports.h2c.IdleConnTimeout = 0
+}
+
+func TestEarlyTryBeginsWithin250ms(t *testing.T) {
+	if latest := silenceLimit + quickTick; latest > 250*time.Millisecond {
+		t.Errorf("an early try may begin after %v", latest)
+	}
+}
+
+func TestAnyRequestLeavesAnUnansweredConnect(t *testing.T) {
+	t.Parallel()
+	dead, neighbour := newMortal(t, "127.0.1.1"), newMortal(t, "127.0.1.2")
+	setSilent(dead.listener, true)
+	setSilent(neighbour.listener, true)
+	f := newFixture(t, dead.address, neighbour.address, serve(t, says("other")))
+	for round := range uint64(3) {
+		e := f.aimAt(0)
+		withoutProbes(e)
+		want(t, f.send("POST", "/", strings.NewReader("!")), "200 other!")
+		if retries := f.server.retries.Load(); retries != round+1 || e.failing.Load() {
+			t.Fatalf("%d retries of %d requests; the endpoint counts as failing: %t", retries, round+1, e.failing.Load())
+		}
+	}
+	e := f.aimAt(0)
+	c, last, err := dialBackend(f.server.routes.Load().backends["web"])
+	if err != nil || last.addrPort.Addr().String() != "127.0.0.1" || e.failing.Load() {
+		t.Fatalf("a TLS passthrough has ended at %s with %v; the endpoint counts as failing: %t", last.address, err, e.failing.Load())
+	}
+	c.Close()
+}
+
+func TestOnlyReadsLeaveWithoutAnACK(t *testing.T) {
+	for name, protocol := range map[string]routetable.Protocol{"HTTP/1": "", "HTTP/2": routetable.H2C} {
+		for method, leaves := range map[string]bool{"GET": true, "HEAD": true, "PUT": false, "DELETE": false, "POST": false} {
+			t.Run(name+" "+method, func(t *testing.T) {
+				t.Parallel()
+				m := newMortal(t, "127.0.1.1")
+				f := newFixture(t)
+				f.keepConnections()
+				setEndpoints := func(addresses ...netip.AddrPort) {
+					f.table.Backends["web"] = routetable.Backend{Protocol: protocol, Endpoints: ready(addresses...)}
+					f.apply()
+				}
+				setEndpoints(m.address)
+				want(t, f.send("GET", "/", nil), "200 mortal")
+				setEndpoints(m.address, serve(t, says("other")))
+				m.silenceConnections(true)
+				withoutProbes(f.aimAt(0))
+				if !leaves {
+					time.AfterFunc(4*silenceLimit, func() { m.silenceConnections(false) })
+				}
+				want(t, f.send(method, "/", nil), "200")
+				if left := f.server.retries.Load() > 0; left != leaves {
+					t.Errorf("the request has left its endpoint: %t", left)
+				}
+			})
+		}
+	}
+}
+
+func TestSlowPodGetsNoDuplicate(t *testing.T) {
+	t.Parallel()
+	var arrived atomic.Int32
+	slow := func(w http.ResponseWriter, _ *http.Request) {
+		arrived.Add(1)
+		time.Sleep(4 * silenceLimit)
+		io.WriteString(w, "slow")
+	}
+	f := newFixture(t, serve(t, slow), serve(t, slow))
+	f.keepConnections()
+	for range 3 { // the later ones reuse a connection, whose ACKs are delayed
+		f.aimAt(0)
+		want(t, f.send("GET", "/", nil), "200 slow")
+	}
+	if arrived.Load() != 3 {
+		t.Errorf("3 requests have arrived %d times", arrived.Load())
+	}
+}
+
+func TestSessionOutlastsLostPackets(t *testing.T) {
+	t.Parallel()
+	m := newMortal(t, "127.0.1.1")
+	f := newFixture(t, m.address, serve(t, says("other")))
+	f.setRules(routetable.Rule{Route: toWeb.Route, Targets: []routetable.Target{
+		{Backend: "web", Weight: 1, Session: &routetable.Session{Name: "Session", Header: true}},
+	}})
+	e := f.aimAt(0)
+	withoutProbes(e)
+	setSilent(m.listener, true)
+	time.AfterFunc(4*silenceLimit, func() { setSilent(m.listener, false) })
+	want(t, f.send("GET", "/", nil, "Session", e.id), "200 mortal")
+}
+
+// The endpoint has only lost a SYN, and the other one turns out to be gone.
+func TestRequestReturnsAfterAWrongEarlyTry(t *testing.T) {
+	t.Parallel()
+	m := newMortal(t, "127.0.1.1")
+	f := newFixture(t, m.address, refusing(t))
+	withoutProbes(f.aimAt(0))
+	setSilent(m.listener, true)
+	result := make(chan string)
+	go func() { result <- f.send("POST", "/", strings.NewReader("!")) }()
+	testenv.Until(t, "the early try", func() bool { return f.server.retries.Load() > 0 })
+	setSilent(m.listener, false)
+	want(t, <-result, "200 mortal!")
+}
