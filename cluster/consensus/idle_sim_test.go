@@ -9,6 +9,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/hashicorp/raft"
 )
 
 // countedConn counts the writes on a link.
@@ -106,6 +108,45 @@ func TestHungLeaderOfAnIdleClusterIsReplacedQuickly(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestWaitForASilentLeaderBeginsAtTheRequest: the other follower has no request, so its wait begins with the first ping.
+// That is later only if it has just pinged the leader, which one round in ten may hit.
+func TestWaitForASilentLeaderBeginsAtTheRequest(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newMeteredCluster(t, 1, 3, nil)
+		defer w.stop()
+		const rounds = 10
+		slowRounds := 0
+		for round := range rounds {
+			time.Sleep(2*time.Second + time.Duration(round)*41*time.Millisecond)
+			old, others := w.split()
+			leader := w.waitLeader()
+			id, limit := raft.ServerID(leader.cfg.ID), leader.overdue()
+			w.net.isolate(old.addr, w.addrs(), true)
+			var write sync.WaitGroup
+			write.Go(func() { w.mustWrite(others[:1]) })
+			waitsAfter := func(follower *simHost, d time.Duration) bool {
+				time.Sleep(d)
+				synctest.Wait()
+				n, _ := follower.current()
+				return n.detector.View().Responds(id)
+			}
+			if waitsAfter(others[0], limit) {
+				t.Errorf("round %d: the follower still waits for the leader %v after its request", round, limit)
+			}
+			if waitsAfter(others[1], 15*time.Millisecond) {
+				slowRounds++
+			}
+			write.Wait()
+			time.Sleep(time.Second)
+			w.converge()
+		}
+		if slowRounds > rounds/2 {
+			t.Errorf("the other follower has waited over 15 ms longer in %d of %d rounds", slowRounds, rounds)
+		}
+	})
 }
 
 // TestHungLeaderIsReplacedWithoutARequest: the controllers must run again, although no client waits.

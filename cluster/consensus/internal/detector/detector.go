@@ -114,6 +114,7 @@ type monitor struct {
 	connectedAt time.Time     // of the latest session's first ping
 	pingedAt    time.Time     // of the last ping
 	askedAt     time.Time     // of the session's first ping since the last response; zero if there was none
+	requestedAt time.Time     // of the first waiting request that was sent after the leader was last heard
 	late        bool          // that ping has taken longer than usual
 	excused     time.Duration // how long this process has been late since QuietSince
 	jitter      peak          // of round trips, and of this process's delays

@@ -10,8 +10,8 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// A leader that has always responded promptly is given less time than Config.Timeout. It is overdue if a ping has had
-// no response for a limit, and neither Raft nor the detector has heard from it meanwhile. The limit is the largest of
+// A leader that has always responded promptly is given less time than Config.Timeout. It is overdue if a request or a ping
+// has had no response for a limit, and neither Raft nor the detector has heard from it meanwhile. The limit is the largest of
 // these, so a quiet LAN needs 75 ms, and an overloaded machine the whole timeout:
 //
 //   - Config.Overdue.
@@ -94,20 +94,38 @@ func (d *Detector) promptLocked(p *monitor, now time.Time) bool {
 	return d.timeout() == d.cfg.Timeout && promptMargin*p.jitter.faded(now, jitterHalfLife) < d.cfg.Timeout
 }
 
+// pingDelay is how long a request waits for the leader before it causes a ping.
+func (d *Detector) pingDelay() time.Duration { return d.cfg.PingInterval / 5 }
+
+// hasSilentRequest reports whether nothing has come from the leader since a request was sent to it. A request that
+// waits for a leader that is heard, as for its disk, proves nothing.
+func (p *monitor) hasSilentRequest(raftContact time.Time) bool {
+	return p.requestedAt.After(raftContact) && p.requestedAt.After(p.ReportedAt)
+}
+
+// waitingSince is when the wait for the unanswered ping has begun: with the request that caused the ping, if one did.
+// A ping that this process has sent late gains no more than pingDelay, because the request's response may be unread.
+func (d *Detector) waitingSince(p *monitor, raftContact time.Time) time.Time {
+	if !p.hasSilentRequest(raftContact) || p.requestedAt.After(p.askedAt) {
+		return p.askedAt
+	}
+	return p.askedAt.Add(-min(p.askedAt.Sub(p.requestedAt), d.pingDelay()))
+}
+
 // lateAtLocked is when the unanswered ping will have taken longer than usual. A late response ends the idle
 // state, so the longest recent delay counts as usual. But a failover needs the other followers' pings, which begin
 // when the leader is late. So while requests wait, only delays that recur count as usual.
-func (d *Detector) lateAtLocked(p *monitor, now time.Time) time.Time {
+func (d *Detector) lateAtLocked(p *monitor, raftContact, now time.Time) time.Time {
 	usual := p.jitter.faded(now, jitterHalfLife)
 	if d.waiting.Load() > 0 {
 		usual = min(usual, p.recent.recurring())
 	}
-	return p.askedAt.Add(max(d.cfg.PingInterval/5, usual*3/2))
+	return d.waitingSince(p, raftContact).Add(max(d.cfg.PingInterval/5, usual*3/2))
 }
 
 // overdueAtLocked is when the leader will be overdue, unless something comes from it.
 func (d *Detector) overdueAtLocked(p *monitor, raftContact, now time.Time) time.Time {
-	since := p.askedAt
+	since := d.waitingSince(p, raftContact)
 	for _, t := range []time.Time{raftContact, p.ReportedAt, d.stalledAt} {
 		if t.After(since) {
 			since = t
@@ -126,7 +144,7 @@ func (d *Detector) checkResponse(p *monitor, now time.Time) {
 	if p.askedAt.IsZero() || p.State != Up || !d.promptLocked(p, now) {
 		return
 	}
-	if !p.late && !now.Before(d.lateAtLocked(p, now)) {
+	if !p.late && !now.Before(d.lateAtLocked(p, contact, now)) {
 		if p.late = true; p.ID == leader {
 			d.broadcastLocked() // the other followers then ping it too
 		} else {
@@ -144,14 +162,20 @@ func (d *Detector) checkResponse(p *monitor, now time.Time) {
 // AwaitLeader says that a request waits for the leader until done is called. If that takes more
 // than a moment, the leader is pinged often.
 func (d *Detector) AwaitLeader() (done func()) {
-	timer := time.AfterFunc(d.cfg.PingInterval/5, func() {
-		if d.waiting.Add(1) != 1 {
-			return
-		}
-		leader, _ := d.cfg.Local.Leader()
+	sent := time.Now()
+	timer := time.AfterFunc(d.pingDelay(), func() {
+		isFirst := d.waiting.Add(1) == 1
+		leader, contact := d.cfg.Local.Leader()
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		if p := d.monitorLocked(leader); p != nil {
+		p := d.monitorLocked(leader)
+		if p == nil {
+			return
+		}
+		if !p.hasSilentRequest(contact) {
+			p.requestedAt = sent
+		}
+		if isFirst || p.hasSilentRequest(contact) {
 			signal(p.reschedule)
 		}
 	})

@@ -36,14 +36,41 @@ func TestLimitsAfterDelays(t *testing.T) {
 				p.askedAt = start.Add(wait.to * ms)
 				d.recordDelayLocked(p, (wait.to-wait.from)*ms, p.askedAt)
 			}
-			if late := d.lateAtLocked(p, p.askedAt).Sub(p.askedAt); late != c.lateIfIdle {
+			if late := d.lateAtLocked(p, time.Time{}, p.askedAt).Sub(p.askedAt); late != c.lateIfIdle {
 				t.Errorf("without a request, the next ping is late after %v, want %v", late, c.lateIfIdle)
 			}
 			d.waiting.Add(1)
-			late := d.lateAtLocked(p, p.askedAt).Sub(p.askedAt)
+			late := d.lateAtLocked(p, time.Time{}, p.askedAt).Sub(p.askedAt)
 			overdue := d.overdueAtLocked(p, time.Time{}, p.askedAt).Sub(p.askedAt)
 			if late != c.late || overdue != c.overdue {
 				t.Errorf("the next ping is late after %v and overdue after %v, want %v and %v", late, overdue, c.late, c.overdue)
+			}
+		})
+	}
+}
+
+func TestWaitBeginsAtTheUnansweredRequest(t *testing.T) {
+	t.Parallel()
+	const ms = time.Millisecond
+	for _, c := range []struct {
+		name                  string
+		heard, ping, deadline time.Duration // from the request
+	}{
+		{"a silent leader", -ms, 10 * ms, 75 * ms},
+		{"a regular ping follows the request", -ms, 4 * ms, 75 * ms},
+		{"a ping is unanswered already", -30 * ms, -20 * ms, 55 * ms},
+		{"the leader is heard while it works on the request", ms, 25 * ms, 100 * ms},
+		{"this process is late with its ping", -ms, 60 * ms, 125 * ms},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			d := withPeers("a")
+			d.cfg.PingInterval = 50 * ms
+			d.cfg.Overdue = func() time.Duration { return 75 * ms }
+			p := d.peers[0]
+			p.requestedAt = time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
+			p.askedAt = p.requestedAt.Add(c.ping)
+			if got := d.overdueAtLocked(p, p.requestedAt.Add(c.heard), p.askedAt).Sub(p.requestedAt); got != c.deadline {
+				t.Errorf("the leader is overdue %v after the request, want %v", got, c.deadline)
 			}
 		})
 	}

@@ -63,7 +63,11 @@ func (d *Detector) schedule(p *monitor) (due, wake time.Time) {
 		}
 	}
 	if (p.ID == leader || d.idle) && !p.askedAt.IsZero() && d.promptLocked(p, now) {
-		for _, t := range []time.Time{d.lateAtLocked(p, now), d.overdueAtLocked(p, contact, now)} {
+		lateAt := d.lateAtLocked(p, contact, now)
+		if !p.late && p.State == Up && !lateAt.After(now) {
+			return due, now
+		}
+		for _, t := range []time.Time{lateAt, d.overdueAtLocked(p, contact, now)} {
 			if t.After(now) && t.Before(wake) {
 				wake = t
 			}
@@ -72,8 +76,8 @@ func (d *Detector) schedule(p *monitor) (due, wake time.Time) {
 	return due, wake
 }
 
-// silentAt is when to ping a leader for which requests wait, unless Raft hears from it first. The leader's time to
-// respond begins only with a ping, so each delay of that ping would add to a failover.
+// silentAt is when to ping a leader for which requests wait, unless Raft hears from it first. A leader is never
+// overdue without a ping, and its time to respond begins at most pingDelay before that.
 func (d *Detector) silentAt(p *monitor, raftContact time.Time) time.Time {
 	afterContact := raftContact.Add(d.cfg.PingInterval / 10)
 	afterPing := p.pingedAt.Add(d.cfg.PingInterval / 5)
