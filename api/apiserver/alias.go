@@ -25,3 +25,6 @@ type Relays = tunnel.Relays
 
 // ErrRelaysFull is returned by one of the Relays that has its limit of streams.
 var ErrRelaysFull = tunnel.ErrRelaysFull
+
+// UnlessAbsent makes Streams.Dial give up on an agent that no server is connected to.
+var UnlessAbsent = tunnel.UnlessAbsent

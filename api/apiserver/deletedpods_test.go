@@ -46,8 +46,9 @@ func TestDeletedPodsOfAllNodes(t *testing.T) {
 		{Node: "down", Message: "node down cannot be reached: the node's agent is not connected"},
 		{Node: "old", Message: "the agent of node old has an earlier version, which cannot do this: upgrade it"},
 	}
-	if !slices.Equal(list.Unavailable, want) {
-		t.Errorf("unavailable: %q, want %q", list.Unavailable, want)
+	sameText := func(a, b postmortem.Unavailable) bool { return a.Node == b.Node && a.Message == b.Message }
+	if !slices.EqualFunc(list.Unavailable, want, sameText) { // NoAgent depends on the server's age
+		t.Errorf("unavailable: %+v, want %+v", list.Unavailable, want)
 	}
 }
 

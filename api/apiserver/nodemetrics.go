@@ -17,6 +17,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/apiserver/internal/budget"
 	"github.com/shepherd-project/shepherd/api/apiserver/internal/fairqueue"
 	"github.com/shepherd-project/shepherd/api/apiserver/internal/request"
+	"github.com/shepherd-project/shepherd/api/apiserver/internal/tunnel"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volume/volumemove"
 )
@@ -61,6 +62,9 @@ func (s *Server) serveNodeMetrics(w http.ResponseWriter, r *http.Request, info r
 	target := &url.URL{Scheme: "http", Host: info.Name, Path: "/" + path}
 	if target.Path == volumemove.PathCopies {
 		target.RawQuery = url.Values{"measure": {r.FormValue("measure")}}.Encode()
+	}
+	if path == "diagnosis" {
+		ctx = tunnel.UnlessAbsent(ctx)
 	}
 	resp, err := s.tunnel.Get(ctx, target)
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 	coordinationv1 "k8s.io/api/coordination/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/apiserver"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/api/wire/operation"
@@ -74,7 +75,7 @@ func (srv *instance) runningCommand(now time.Time) *findings.Operation {
 // newMonitor makes the monitor. It runs once all parts have started.
 func (srv *instance) newMonitor() (err error) {
 	srv.monitor, err = monitor.New(monitor.Config{
-		Cluster: srv.node, Store: srv.store, Inputs: srv.findingInputs(), Dial: srv.cfg.Dial,
+		Cluster: srv.node, Store: srv.store, Inputs: srv.findingInputs(), Dial: srv.cfg.Dial, UnlessAbsent: apiserver.UnlessAbsent,
 		DialNode: func(ctx context.Context, node string) (net.Conn, error) { return srv.api.Streams().Dial(ctx, node) },
 		DialWebhook: func(ctx context.Context, address string) (net.Conn, error) {
 			return srv.api.DialExtension(ctx, address)

@@ -49,6 +49,8 @@ type List struct {
 type Unavailable struct {
 	Node    string `json:"node"`
 	Message string `json:"message"`
+	// NoAgent says that no server is connected to the node's agent, so further requests would fail too.
+	NoAgent bool `json:"noAgent,omitempty"`
 }
 
 // Pod is the last state of a pod.

@@ -83,3 +83,34 @@ func TestAFreshReportReadsTheProxies(t *testing.T) {
 		}
 	})
 }
+
+// The background probes still wait, so that the restart of an agent fails none.
+func TestOnlyAFreshReportSkipsAnAbsentAgent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		type hurried struct{}
+		f := newFixture(t)
+		f.cfg.UnlessAbsent = func(ctx context.Context) context.Context { return context.WithValue(ctx, hurried{}, true) }
+		hasAgent := true
+		f.cfg.DialNode = func(ctx context.Context, _ string) (net.Conn, error) {
+			if hasAgent {
+				return respond("{}"), nil
+			}
+			if ctx.Value(hurried{}) == nil {
+				<-ctx.Done()
+			}
+			return nil, net.ErrClosed
+		}
+		f.Monitor.heard = findings.AllSources
+		f.traffic.keep(nil, []string{"w1"})
+		f.readTraffic(t.Context())
+		hasAgent = false
+		began := time.Now()
+		if f.refreshTraffic(t.Context()); time.Since(began) == 0 {
+			t.Error("another probe has not waited for the agent")
+		}
+		began = time.Now()
+		if _, err := f.Fresh(t.Context()); err != nil || time.Since(began) > 0 {
+			t.Errorf("a fresh report has taken %v; error %v", time.Since(began), err)
+		}
+	})
+}

@@ -79,6 +79,8 @@ type Config struct {
 	Inputs []func(*findings.State)
 	// DialNode opens a stream to a node's agent.
 	DialNode func(ctx context.Context, node string) (net.Conn, error)
+	// UnlessAbsent returns a context with which DialNode waits only for a connected agent. It may be nil.
+	UnlessAbsent func(context.Context) context.Context
 	// DialWebhook connects as admission does.
 	DialWebhook func(ctx context.Context, address string) (net.Conn, error)
 	// Dial connects to sites. It may be nil.
@@ -286,6 +288,9 @@ func (m *Monitor) report(ctx context.Context, fresh bool) (*findings.Report, err
 func (m *Monitor) asLeader(ctx context.Context, fresh bool) (*findings.Report, error) {
 	if !fresh {
 		return m.cached(ctx, time.Now().Add(-reuse), m.judge)
+	}
+	if m.cfg.UnlessAbsent != nil { // somebody waits for this report
+		ctx = m.cfg.UnlessAbsent(ctx)
 	}
 	awaited := m.awaited()
 	if awaited&findings.FromSites != 0 { // a report names the sites to probe

@@ -311,7 +311,7 @@ func BenchmarkFollow(b *testing.B) {
 }
 
 // BenchmarkTop reports the time of `top nodes` while one of two agents is killed or frozen, and while both run.
-// The autoscaler asks the agents in the same way.
+// The autoscaler asks the agents in the same way. It also times `doctor` and `postmortem` beside the killed agent.
 func BenchmarkTop(b *testing.B) {
 	c := newCluster(b, 2, configWithGrace(10*time.Minute)) // the node stays Ready
 	p, agent := c.sheepctl(b), c.workers[1].Daemon
@@ -340,6 +340,13 @@ func BenchmarkTop(b *testing.B) {
 		top("frozen", 1)
 		noError(b, agent.Kill())
 		top("killed", 1)
+		for _, command := range []string{"doctor", "postmortem"} {
+			var out string
+			took["killed-"+command] += timeOf(func() { out, _ = p.try(b, "", command) }) // each fails for the node
+			if !strings.Contains(out, c.workers[1].Name) {
+				b.Fatalf("%s does not name the node without an agent:\n%s", command, out)
+			}
+		}
 		noError(b, agent.Start())
 	}
 	for state, sum := range took {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/shepherd-project/shepherd/api/wire/postmortem"
 )
@@ -42,7 +43,9 @@ func (t *Tunnel) DeletedPods(ctx context.Context, nodes []string, target url.URL
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
-				all.Unavailable = append(all.Unavailable, postmortem.Unavailable{Node: node, Message: err.Error()})
+				all.Unavailable = append(all.Unavailable, postmortem.Unavailable{
+					Node: node, Message: err.Error(), NoAgent: apierrors.HasStatusCause(err, causeAbsent),
+				})
 				return nil
 			}
 			all.Pods, all.Omitted = append(all.Pods, list.Pods...), all.Omitted+list.Omitted
@@ -63,7 +66,7 @@ func (t *Tunnel) askDeletedPods(ctx context.Context, node string, target url.URL
 	ctx, cancel := context.WithTimeout(ctx, deletedPodsTimeout)
 	defer cancel()
 	target.Host = node
-	resp, err := t.Get(ctx, &target)
+	resp, err := t.Get(UnlessAbsent(ctx), &target)
 	if errors.Is(err, context.DeadlineExceeded) {
 		return nil, fmt.Errorf("node %s did not respond in time", node)
 	}

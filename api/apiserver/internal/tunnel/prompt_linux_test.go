@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/yamux"
+
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
@@ -48,6 +50,23 @@ func TestPromptDialAsksTheOtherServersOnce(t *testing.T) {
 		t.Errorf("after %d attempts: %v", asked, err)
 	}
 	conn, err := streams.Dial(promptContext(t), "elsewhere")
+	noError(t, err)
+	noError(t, conn.Close())
+}
+
+// The agent runs again only after the other servers have been asked in vain for longer than reconnectGrace.
+func TestSlowAgentIsNotAbsent(t *testing.T) {
+	streams, agent := connect(t, false)
+	asked := 0
+	streams.SetRelays(Relays{General: func(context.Context, string) (net.Conn, error) {
+		if asked++; asked == 3 {
+			if _, err := yamux.Server(agent, nil); err != nil {
+				t.Error(err)
+			}
+		}
+		return nil, errors.New("no other server is connected to it")
+	}})
+	conn, err := streams.Dial(UnlessAbsent(t.Context()), "n")
 	noError(t, err)
 	noError(t, conn.Close())
 }

@@ -53,6 +53,9 @@ func (s *Streams) Dial(ctx context.Context, node string) (net.Conn, error) {
 	if ctx.Value(promptly{}) != nil {
 		return s.dialPromptly(ctx, node)
 	}
+	if ctx.Value(unlessAbsent{}) != nil {
+		return s.dialUnlessAbsent(ctx, node)
+	}
 	return s.dialAnyWay(ctx, node)
 }
 
@@ -60,15 +63,19 @@ func (s *Streams) dialAnyWay(ctx context.Context, node string) (net.Conn, error)
 	if s.relays == nil {
 		return s.dialOwn(ctx, node)
 	}
+	if ctx.Value(forExtension{}) != nil {
+		return s.dialHedged(ctx, node, s.relays.Extensions)
+	}
+	return s.dialHedged(ctx, node, s.relays.General)
+}
+
+// dialHedged returns the first stream of the agent's own session or of the relay.
+func (s *Streams) dialHedged(ctx context.Context, node string, relay DialFunc) (net.Conn, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	delay := relayDelay
 	if s.session(node) == nil {
 		delay = 0
-	}
-	relay, isExtension := s.relays.General, ctx.Value(forExtension{}) != nil
-	if isExtension {
-		relay = s.relays.Extensions
 	}
 	var relaysFull bool // set before result is sent
 	result := make(chan net.Conn, 1)
@@ -93,7 +100,7 @@ func (s *Streams) dialAnyWay(ctx context.Context, node string) (net.Conn, error)
 	if err == nil {
 		_ = own.Close() // nothing was sent on it
 	}
-	if isExtension {
+	if ctx.Value(forExtension{}) != nil {
 		s.watchForReturn(node)
 	}
 	return relayed, nil

@@ -77,6 +77,10 @@ func (t *Tunnel) dialAgent(ctx context.Context, _, addr string) (net.Conn, error
 	if err != nil || !found || !wire.NodeReady(node) {
 		timeout = min(timeout, notReadyTimeout)
 	}
+	// The session of a dead machine lasts for seconds after its verdict.
+	if err == nil && found && ctx.Value(unlessAbsent{}) != nil && wire.VerdictOf(node) != wire.Reachable {
+		ctx = context.WithValue(ctx, promptly{}, true)
+	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	return t.cfg.DialAgent(ctx, name)
@@ -108,6 +112,8 @@ func (t *Tunnel) Send(req *http.Request) (*http.Response, error) {
 	ctx, node := req.Context(), req.URL.Host
 	resp, err := t.agents.RoundTrip(req)
 	switch {
+	case errors.Is(err, errAbsent):
+		return nil, absent(node)
 	case errors.Is(err, ErrNoStream):
 		return nil, Unreachable(node, ErrNoStream)
 	case err != nil && ctx.Err() != nil:
@@ -134,6 +140,15 @@ func unsupported(node string) error {
 	err.ErrStatus.Details = &metav1.StatusDetails{Causes: []metav1.StatusCause{{
 		Type: metav1.CauseType(wire.CauseUnsupported), Message: "the agent lacks this path",
 	}}}
+	return err
+}
+
+// causeAbsent marks the 503 for errAbsent.
+const causeAbsent metav1.CauseType = "AgentAbsent"
+
+func absent(node string) error {
+	err := apierrors.NewServiceUnavailable(Unreachable(node, ErrNoStream).Error())
+	err.ErrStatus.Details = &metav1.StatusDetails{Causes: []metav1.StatusCause{{Type: causeAbsent, Message: errAbsent.Error()}}}
 	return err
 }
 

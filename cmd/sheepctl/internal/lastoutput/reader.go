@@ -47,13 +47,20 @@ func (r *Reader) Read(ctx context.Context) (*postmortem.List, error) {
 		return slices.ContainsFunc(list.Pods, func(deleted postmortem.Pod) bool { return deleted.UID == p.UID })
 	})
 	list.Pods = append(existing, list.Pods...)
+	withoutAgent := map[string]bool{}
 	for _, u := range list.Unavailable {
+		withoutAgent[u.Node] = u.NoAgent
 		fmt.Fprintf(r.Notes, "Warning: the deleted pods of node %s are missing: %s\n", u.Node, line(u.Message))
 	}
 	if r.Workload != "" {
 		r.choose(list)
 		for i := range list.Pods {
-			r.readOutput(ctx, &list.Pods[i])
+			p := &list.Pods[i]
+			if withoutAgent[p.Node] { // each request for a log would wait for the agent
+				fmt.Fprintf(r.Notes, "Warning: the output of pod %s is missing: the agent of node %s is not connected\n", line(p.Name), line(p.Node))
+				continue
+			}
+			r.readOutput(ctx, p)
 		}
 	}
 	return list, nil
