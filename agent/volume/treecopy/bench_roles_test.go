@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"syscall"
 
 	"github.com/shepherd-project/shepherd/agent/host/disks"
@@ -35,6 +36,10 @@ func runBenchmarkRole() {
 
 var anyLoopbackPort = netip.MustParseAddrPort("127.0.0.1:0")
 
+func spareOf(dir string) func() (tree.Usage, error) {
+	return func() (tree.Usage, error) { return disks.Spare(dir, diskspace.Copy) }
+}
+
 func receiveRole(ctx context.Context, args []string) error {
 	key, err := peerconn.NewKey()
 	if err != nil {
@@ -49,9 +54,9 @@ func receiveRole(ctx context.Context, args []string) error {
 		return err
 	}
 	fmt.Println(l.Addr(), key.Fingerprint())
-	spare := func() (tree.Usage, error) { return disks.Spare(args[0], diskspace.Copy) }
+	dir := filepath.Dir(args[0])
 	return l.Serve(ctx, func(ctx context.Context, conn net.Conn) error {
-		return Receive(ctx, conn, ReceiveRequest{Volumes: []Volume{{"data", args[0]}}, Spare: spare})
+		return Receive(ctx, conn, ReceiveRequest{Volumes: []Volume{{"data", args[0]}}, Dir: dir, Spare: spareOf(dir)})
 	})
 }
 
@@ -75,7 +80,8 @@ func sendRole(ctx context.Context, args []string) error {
 		return err
 	}
 	barrier := func(context.Context) error { return ask("barrier") }
-	s, err := NewSender(conn, SendRequest{Volumes: []Volume{{"data", args[0]}}, Barrier: barrier})
+	dir := filepath.Dir(args[0])
+	s, err := NewSender(conn, SendRequest{Volumes: []Volume{{"data", args[0]}}, Dir: dir, Spare: spareOf(dir), Barrier: barrier})
 	if err != nil {
 		return err
 	}

@@ -16,7 +16,7 @@
 // The last pass also checks that no ctime lies within the pause, which finds writers that were not paused.
 //
 // Copy stages every file. Serve stages only those that are changing; see serve.go.
-// A Sender keeps a copy on another node up to date; see send.go.
+// Both keep the list of files in memory. A Sender keeps a copy on another node up to date; see send.go.
 //
 // The trees are untrusted: no symlink is followed, no mount is entered, and only directories and
 // regular files are opened. Contents are staged by inode, and get their names after the pause.

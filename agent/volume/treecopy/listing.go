@@ -3,16 +3,16 @@ package treecopy
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
+	"math"
 	"os"
 	"slices"
-	"strings"
 
 	"github.com/zeebo/xxh3"
 	"golang.org/x/sys/unix"
 
 	"github.com/shepherd-project/shepherd/agent/host/hostmemory"
+	"github.com/shepherd-project/shepherd/agent/host/tree"
 )
 
 // Volume is one tree of a session. Both nodes give the same names in the same order, and their own paths.
@@ -21,26 +21,45 @@ type Volume struct{ Name, Path string }
 // lister walks the trees of one end of a session, and describes them in terms that the other end can compare.
 type lister struct {
 	copier
-	scratch fields
-	chunk   []byte
+	space *scratchSpace
+	// listings has the latest walk of each source.
+	listings    []*listing
+	namesMemory int
+	buffer      fields
+	chunk       []byte
 }
 
-func newLister(volumes []Volume) (*lister, error) {
+func newLister(volumes []Volume, dir string, spare func() (tree.Usage, error)) (*lister, error) {
 	memory, err := hostmemory.Total()
 	if err != nil {
 		return nil, err
 	}
-	l := &lister{copier: copier{listOnly: true, settleTime: settleTime}}
-	l.memoryLimit = memory / memoryShare / 2 // the sender's replicas may take as much again
+	l := &lister{copier: copier{listOnly: true, settleTime: settleTime}, namesMemory: maxNamesMemory}
+	if l.space, err = newScratchSpace(dir, spare, memory/memoryShare); err != nil {
+		return nil, err
+	}
 	for _, v := range volumes {
 		s, err := openSource(Tree{Source: v.Path})
 		if err != nil {
-			l.closeSources()
+			l.close()
 			return nil, err
 		}
 		l.sources = append(l.sources, s)
+		l.listings = append(l.listings, l.newListing())
 	}
 	return l, nil
+}
+
+func (l *lister) close() {
+	l.closeSources()
+	l.closeListings()
+}
+
+func (l *lister) closeListings() {
+	for _, listing := range l.listings {
+		listing.close()
+	}
+	l.listings = nil
 }
 
 // useHashes sets what both ends must agree on. The seed is new in each session, and no pod learns it.
@@ -52,49 +71,99 @@ func (l *lister) useHashes(seed uint64, blockSize int64) {
 
 func (l *lister) chunkSize() int64 { return l.blockSize * blocksPerChunk }
 
-// walk runs a pass, and sorts its result.
-func (l *lister) walk(ctx context.Context, p *pass) error {
-	p.copier = &l.copier
-	if err := p.run(ctx); err != nil {
-		return err
+// listing is one tree, as a walk saw it.
+type listing struct {
+	rows *scratch
+	// links has the record.link of each candidate. Until numberLinks, it has 1 for those with a second name.
+	links array
+	// files counts the inodes, and bytes adds up the sizes of the regular ones.
+	files, bytes int64
+	buffer       fields
+}
+
+func (l *lister) newListing() *listing {
+	return &listing{rows: l.space.newScratch(), links: l.space.newArray()}
+}
+
+func (l *listing) close() {
+	l.rows.close()
+	l.links.close()
+}
+
+// row is a name in a listing.
+type row struct {
+	depth int64
+	name  string
+	inode inode
+	// candidate numbers the inodes that may have several names. It is 0 for the others.
+	candidate int64
+	// again says that the inode has had an earlier name.
+	again bool
+}
+
+// add returns the offset of the row.
+func (l *listing) add(r *row) (int64, error) {
+	n := &r.inode
+	if r.again {
+		if err := l.links.set(r.candidate, 1); err != nil {
+			return 0, err
+		}
+	} else {
+		l.files++
+		if n.is(unix.S_IFREG) {
+			l.bytes += n.size
+		}
 	}
-	for _, s := range l.sources {
-		if err := s.checkPath(); err != nil {
+	f := l.buffer[:0].size(r.candidate).flag(r.again).attributes(n).time(n.atime).version(n.version())
+	l.buffer = f.flag(n.settled).size(n.size).number(n.device).text(n.target)
+	return l.rows.addRow(r.depth, r.name, l.buffer)
+}
+
+// row decodes the present row of a listing.
+func (c *cursor) row() row {
+	f := c.rest
+	r := row{depth: c.depth, name: c.name, candidate: f.size(), again: f.flag(), inode: f.attributes()}
+	n := &r.inode
+	n.atime = f.time()
+	v := f.version()
+	n.id, n.ctime = v.id, v.ctime
+	n.settled = f.flag()
+	n.size = int64(f.number(math.MaxInt64))
+	n.device = f.number(math.MaxUint64)
+	n.target = f.text()
+	return r
+}
+
+// numberLinks ends a walk. Only then is it known which candidates have a second name in the tree.
+func (l *listing) numberLinks(candidates int64) error {
+	var count int64
+	for candidate := int64(1); candidate <= candidates; candidate++ {
+		hasSecondName, err := l.links.get(candidate)
+		if hasSecondName != 0 {
+			count++
+			err = l.links.set(candidate, count)
+		}
+		if err != nil {
 			return err
 		}
-		p.tidy(&s.top)
-		s.countLinks()
 	}
 	return nil
 }
 
-// checkPath fails if the path has come to mean another directory. A session can last for hours, and its caller
-// judges the trees by their paths.
-func (s *source) checkPath() error {
-	var st unix.Stat_t
-	if err := unix.Stat(s.Source, &st); err != nil {
-		return &os.PathError{Op: "stat", Path: s.Source, Err: err}
-	}
-	if (inodeID{st.Dev, st.Ino}) != s.top.inode.id {
-		return fmt.Errorf("%s was replaced by another directory during the copy", s.Source)
-	}
-	return nil
+// version identifies the state of a settled inode.
+type version struct {
+	id    inodeID
+	ctime unix.Timespec
 }
 
-// tidy sorts the entries and their attributes. It also drops what a walk of a changing tree can leave: a name
-// that was listed twice, and the traces of an inode whose number was reused during the walk.
-func (p *pass) tidy(e *entry) {
-	slices.SortFunc(e.inode.xattrs, func(a, b xattr) int { return strings.Compare(a.name, b.name) })
-	if !e.inode.is(unix.S_IFDIR) {
-		e.children = nil
-		return
-	}
-	e.children = slices.DeleteFunc(e.children, func(child entry) bool { return child.inode.seen != p })
-	slices.SortFunc(e.children, func(a, b entry) int { return strings.Compare(a.name, b.name) })
-	e.children = slices.CompactFunc(e.children, func(a, b entry) bool { return a.name == b.name })
-	for i := range e.children {
-		p.tidy(&e.children[i])
-	}
+func (n *inode) version() version { return version{n.id, n.ctime} }
+
+func (f fields) version(v version) fields {
+	return f.number(v.id.device).number(v.id.number).time(v.ctime)
+}
+
+func (f *frame) version() version {
+	return version{inodeID{f.number(math.MaxUint64), f.number(math.MaxUint64)}, f.time()}
 }
 
 func (n *inode) is(kind uint32) bool { return n.mode&unix.S_IFMT == kind }
@@ -103,20 +172,20 @@ func (n *inode) hasHardLinks() bool { return n.links > 1 && !n.is(unix.S_IFDIR) 
 
 // shapeOf hashes what a file keeps for life: its type, its device number and its symlink target.
 func (l *lister) shapeOf(n *inode) uint64 {
-	l.scratch = l.scratch[:0].number(uint64(n.mode & unix.S_IFMT)).number(n.device).text(n.target)
-	return l.hash(l.scratch)
+	l.buffer = l.buffer[:0].number(uint64(n.mode & unix.S_IFMT)).number(n.device).text(n.target)
+	return l.hash(l.buffer)
 }
 
 // attributesOf hashes a file's attributes. The result is never 0.
 func (l *lister) attributesOf(n *inode) uint64 {
-	l.scratch = l.scratch[:0].attributes(n)
-	return max(l.hash(l.scratch), 1)
+	l.buffer = l.buffer[:0].attributes(n)
+	return max(l.hash(l.buffer), 1)
 }
 
 // digestOf hashes the hashes of a chunk.
 func (l *lister) digestOf(hashes []uint64) uint64 {
-	l.scratch = l.scratch[:0].hashes(hashes)
-	return l.hash(l.scratch)
+	l.buffer = l.buffer[:0].hashes(hashes)
+	return l.hash(l.buffer)
 }
 
 // record is one name in a listing. A listing is sorted, and has each directory before its entries.
@@ -140,13 +209,13 @@ func (f *frame) record() record {
 // listed is a record with its origin.
 type listed struct {
 	record
-	inode *inode
+	inode inode
 	dir   string // the path of the parent
 	// again says that the inode has had an earlier name.
 	again bool
 }
 
-func (l listed) path() string { return join(l.dir, l.name) }
+func (l *listed) path() string { return join(l.dir, l.name) }
 
 func join(dir, name string) string {
 	if dir == "." {
@@ -155,33 +224,43 @@ func join(dir, name string) string {
 	return dir + "/" + name
 }
 
-// each reports the listing of a tree, as the latest walk saw it.
-func (l *lister) each(s *source, report func(listed) error) error {
-	links := map[*inode]int64{}
-	var visit func(e *entry, dir string, depth int64) error
-	visit = func(e *entry, dir string, depth int64) error {
-		n := e.inode
-		item := listed{inode: n, dir: dir, again: links[n] != 0}
-		item.record = record{depth: depth, name: e.name, shape: l.shapeOf(n), attributes: l.attributesOf(n)}
-		if n.is(unix.S_IFREG) {
-			item.size = n.size
-		}
-		if n.hasHardLinks() && !item.again {
-			links[n] = int64(len(links) + 1)
-		}
-		item.link = links[n]
-		if err := report(item); err != nil || len(e.children) == 0 {
+// take reads the present row of a listing into item, and advances.
+func (l *lister) take(from *listing, c *cursor, dir string, item *listed) (err error) {
+	r := c.row()
+	*item = listed{inode: r.inode, dir: dir, again: r.again}
+	n := &item.inode
+	item.record = record{depth: r.depth, name: r.name, shape: l.shapeOf(n), attributes: l.attributesOf(n)}
+	if n.is(unix.S_IFREG) {
+		item.size = n.size
+	}
+	if r.candidate != 0 {
+		if item.link, err = from.links.get(r.candidate); err != nil {
 			return err
 		}
-		path := item.path()
-		for i := range e.children {
-			if err := visit(&e.children[i], path, depth+1); err != nil {
-				return err
-			}
-		}
-		return nil
 	}
-	return visit(&s.top, ".", 0)
+	return c.advance()
+}
+
+// each reports all of a listing. An item is valid until the call returns.
+func (l *lister) each(from *listing, report func(*listed) error) error {
+	c, err := from.rows.cursorAt(0)
+	if err != nil {
+		return err
+	}
+	parents := []string{"."} // by depth
+	var item listed
+	for c.depth != endDepth {
+		if err := l.take(from, c, parents[c.depth], &item); err != nil {
+			return err
+		}
+		if item.inode.is(unix.S_IFDIR) {
+			parents = append(parents[:item.depth+1], item.path())
+		}
+		if err := report(&item); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // open opens a regular file of the listing for reading, if its path still leads to it.

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -28,6 +29,8 @@ const (
 	maxPath = 3500
 	// maxHoles limits what a reader of the copy must read in vain.
 	maxHoles = 1 << 40
+	// namesPerRead is how many names of a directory are read at once.
+	namesPerRead = 1024
 )
 
 // source is one tree, as the latest pass saw it.
@@ -64,7 +67,6 @@ type inode struct {
 	object              int         // the staged content of a regular file; 0 for none
 	hashes              blockHashes // of the object; nil if it is small or a clone
 	seen                *pass
-	sent                *replica // has the present content on the other node; may be nil
 }
 
 type xattr struct{ name, value string }
@@ -187,15 +189,25 @@ func (p *pass) explain(err error, name string) error {
 	return pathError{fmt.Errorf("%.200q: %w", name, err)}
 }
 
-func (p *pass) update(ctx context.Context, s *source, dir int, e *entry, name string) error {
+// statEntry is the first step of each visit.
+func statEntry(ctx context.Context, dir int, name string, pathLength int, st *unix.Stat_t) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if len(name) > maxPath {
+	if pathLength > maxPath {
 		return fmt.Errorf("%w: a path is longer than %d bytes", ErrTooLarge, maxPath)
 	}
+	return unix.Fstatat(dir, name, st, unix.AT_SYMLINK_NOFOLLOW)
+}
+
+// matches reports whether st shows no change. That is a proof only if the inode is settled.
+func (n *inode) matches(st *unix.Stat_t) bool {
+	return n.id == inodeID{st.Dev, st.Ino} && n.ctime == st.Ctim && n.mode == st.Mode && n.size == st.Size
+}
+
+func (p *pass) update(ctx context.Context, s *source, dir int, e *entry, name string) error {
 	var st unix.Stat_t
-	if err := unix.Fstatat(dir, e.name, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil {
+	if err := statEntry(ctx, dir, e.name, len(name), &st); err != nil {
 		return err
 	}
 	id := inodeID{st.Dev, st.Ino}
@@ -206,7 +218,7 @@ func (p *pass) update(ctx context.Context, s *source, dir int, e *entry, name st
 	}
 	e.inode = n
 	again := n.seen == p // a hard link
-	unchanged := n.ctime == st.Ctim && n.mode == st.Mode && n.size == st.Size && (n.settled || again)
+	unchanged := n.matches(&st) && (n.settled || again)
 	if !unchanged {
 		if err := p.refresh(ctx, s, dir, e, &st); err != nil {
 			return err
@@ -227,9 +239,13 @@ func (p *pass) update(ctx context.Context, s *source, dir int, e *entry, name st
 	if !p.last() || unchanged && !isDir {
 		return nil
 	}
-	// What has not changed from the instant until after it was read was read as of the instant.
+	return p.checkStill(dir, e.name, &st)
+}
+
+// checkStill fails unless a file was unchanged from the instant until now. What was read of it is then as of the instant.
+func (p *pass) checkStill(dir int, name string, st *unix.Stat_t) error {
 	var after unix.Stat_t
-	if err := unix.Fstatat(dir, e.name, &after, unix.AT_SYMLINK_NOFOLLOW); err != nil {
+	if err := unix.Fstatat(dir, name, &after, unix.AT_SYMLINK_NOFOLLOW); err != nil {
 		return err
 	}
 	ctime := after.Ctim.Nano()
@@ -242,7 +258,7 @@ func (p *pass) update(ctx context.Context, s *source, dir int, e *entry, name st
 // refresh reads a file that may have changed.
 func (p *pass) refresh(ctx context.Context, s *source, dir int, e *entry, st *unix.Stat_t) (err error) {
 	n := e.inode
-	n.settled, n.seen, n.sent, n.target = false, nil, nil, ""
+	n.settled, n.seen, n.target = false, nil, ""
 	n.mode, n.uid, n.gid, n.device, n.size = st.Mode, st.Uid, st.Gid, st.Rdev, st.Size
 	n.atime, n.mtime, n.ctime = st.Atim, st.Mtim, st.Ctim
 	settled := s.reliable && !p.last() && st.Ctim.Nano() < p.settled.UnixNano()
@@ -275,11 +291,18 @@ func (p *pass) refresh(ctx context.Context, s *source, dir int, e *entry, st *un
 	return err
 }
 
-// charge counts an inode against the limits.
-func (p *pass) charge(n *inode, st *unix.Stat_t) error {
+func (p *pass) countHoles(st *unix.Stat_t) error {
 	p.holes += max(st.Size-st.Blocks*512, 0)
 	if p.holes > maxHoles || p.holes < 0 {
 		return fmt.Errorf("%w: sparse files have more than %d GiB of holes", ErrTooLarge, maxHoles>>30)
+	}
+	return nil
+}
+
+// charge counts an inode against the limits.
+func (p *pass) charge(n *inode, st *unix.Stat_t) error {
+	if err := p.countHoles(st); err != nil {
+		return err
 	}
 	size := len(n.target)
 	if n.placement == inBoth {
@@ -308,7 +331,7 @@ func (p *pass) list(ctx context.Context, s *source, parent int, e *entry, st *un
 	dir := os.NewFile(uintptr(fd), name)
 	defer dir.Close() // read-only
 	for {
-		names, err := dir.Readdirnames(1024)
+		names, err := dir.Readdirnames(namesPerRead)
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
@@ -381,7 +404,7 @@ func belongsToNode(name string) bool {
 	return namespace == "btrfs" || namespace == "bcachefs" || namespace == "bcachefs_effective"
 }
 
-// readXattrs returns a file's extended attributes, except those that belong to the node.
+// readXattrs returns a file's extended attributes in the order of their names, except those that belong to the node.
 func readXattrs(path string) (list []xattr, err error) {
 	size, err := unix.Llistxattr(path, nil)
 	if errors.Is(err, unix.ENOTSUP) {
@@ -409,5 +432,6 @@ func readXattrs(path string) (list []xattr, err error) {
 		}
 		list = append(list, xattr{name, string(buffer[:size])})
 	}
+	slices.SortFunc(list, func(a, b xattr) int { return strings.Compare(a.name, b.name) })
 	return list, nil
 }

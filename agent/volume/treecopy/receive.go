@@ -22,6 +22,8 @@ type ReceiveRequest struct {
 	// the source lacks is deleted. Nobody else may write there, and only root may reach it: a copy has the
 	// sender's devices and setuid programs.
 	Volumes []Volume
+	// Dir is a directory on the copy's file system. A long list of files is kept there, in files without names.
+	Dir string
 	// Spare returns how much more the copy may take of its file system.
 	Spare func() (tree.Usage, error)
 }
@@ -68,18 +70,18 @@ func receive(ctx context.Context, s *stream, request ReceiveRequest) error {
 			return err
 		}
 	}
-	l, err := newLister(request.Volumes)
+	l, err := newLister(request.Volumes, request.Dir, request.Spare)
 	if err != nil {
 		return err
 	}
-	defer l.closeSources()
+	defer l.close()
 	l.useHashes(seed, blockSize)
 	for _, source := range l.sources {
 		if err := unix.Flock(int(source.root.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 			return fmt.Errorf("lock %s, to which another session may be writing: %w", source.Source, err)
 		}
 	}
-	r := &receiver{lister: l, volumes: request.Volumes, stream: s, target: target{lister: l, spare: request.Spare}}
+	r := &receiver{lister: l, volumes: request.Volumes, stream: s, target: target{lister: l, quota: quota{spare: request.Spare}}}
 	defer r.target.abandon()
 	if err := r.list(ctx, true); err != nil {
 		return err
@@ -133,6 +135,7 @@ func (r *receiver) serve(ctx context.Context) error {
 			if !verifiable {
 				return f.invalid()
 			}
+			r.closeListings() // otherwise the sync would write them
 			return r.confirmSync()
 		case kindSelect:
 			index := f.size()
@@ -173,13 +176,13 @@ func (r *receiver) list(ctx context.Context, withHashes bool) error {
 	if err := r.walk(ctx, &pass{settled: time.Now().Add(-r.settleTime)}); err != nil {
 		return err
 	}
-	for _, s := range r.sources {
-		if withHashes && len(s.top.children) > 0 { // for sendHashes
+	for i, s := range r.sources {
+		if withHashes && r.listings[i].files > 1 { // for sendHashes
 			if err := unix.Syncfs(int(s.root.Fd())); err != nil {
 				return fmt.Errorf("sync %s: %w", s.Source, err)
 			}
 		}
-		err := r.each(s, func(item listed) error {
+		err := r.each(r.listings[i], func(item *listed) error {
 			if err := r.stream.write(kindEntry, r.stream.fields().record(item.record)); err != nil {
 				return err
 			}
@@ -202,8 +205,8 @@ func (r *receiver) list(ctx context.Context, withHashes bool) error {
 }
 
 // sendHashes reads a file from the disk. The page cache may have data that an earlier session failed to write.
-func (r *receiver) sendHashes(ctx context.Context, s *source, item listed) error {
-	file, err := s.open(item.path(), item.inode)
+func (r *receiver) sendHashes(ctx context.Context, s *source, item *listed) error {
+	file, err := s.open(item.path(), &item.inode)
 	if err != nil {
 		return err
 	}

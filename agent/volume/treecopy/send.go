@@ -9,7 +9,7 @@ import (
 	"net"
 	"time"
 
-	"golang.org/x/sys/unix"
+	"github.com/shepherd-project/shepherd/agent/host/tree"
 )
 
 // failureTimeout is how long either end waits for the receiver's failure to reach the sender.
@@ -18,6 +18,10 @@ const failureTimeout = time.Second
 // SendRequest describes the sending end of a session.
 type SendRequest struct {
 	Volumes []Volume
+	// Dir is a directory in which a long list of files is kept, in files without names.
+	Dir string
+	// Spare returns how much more that list may take of Dir's file system. The rest of it stays in memory.
+	Spare func() (tree.Usage, error)
 	// Barrier pauses the writers for a moment, which ends their system calls in flight. If it is nil or fails,
 	// the pass relies on no new ctime, so the next pass reads those files again.
 	Barrier func(context.Context) error
@@ -42,22 +46,24 @@ type Report struct {
 // sources, and sends the differences by name: a renamed file is sent again. Of each file that the sender
 // reads, the receiver reads every chunk back and compares its hash.
 //
+// The walks and the receiver's state are sorted rows in scratch files, and a pass is a merge join of both.
+// So neither end needs more memory for more files.
+//
 // After an error the session is over. A new one goes on from what has arrived.
 type Sender struct {
 	*lister
 	request SendRequest
 	conn    net.Conn
 	stream  *stream
-	// replicas has the root of each of the receiver's trees. It is nil until the first pass.
-	replicas []*replica
-	passes   uint32
-	report   Report
-	ended    error
+	// ledgers describe the receiver's trees. There are none until the first pass.
+	ledgers []*ledger
+	report  Report
+	ended   error
 }
 
 // NewSender opens the trees. It owns conn, also if it fails.
 func NewSender(conn net.Conn, r SendRequest) (*Sender, error) {
-	l, err := newLister(r.Volumes)
+	l, err := newLister(r.Volumes, r.Dir, r.Spare)
 	if err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}
@@ -66,7 +72,11 @@ func NewSender(conn net.Conn, r SendRequest) (*Sender, error) {
 
 // Close ends the session.
 func (s *Sender) Close() error {
-	s.closeSources()
+	s.close()
+	for _, l := range s.ledgers {
+		l.close()
+	}
+	s.ledgers = nil
 	s.conn.Close() // every result was confirmed before, and the peer may have closed first
 	return nil
 }
@@ -175,42 +185,23 @@ func (s *Sender) transfer(ctx context.Context, p *pass) error {
 	if err := s.walk(ctx, p); err != nil {
 		return err
 	}
-	unsent := s.measure(p)
-	if s.replicas == nil {
+	var files, bytes int64
+	for _, l := range s.listings {
+		files += l.files
+		bytes += l.bytes
+	}
+	s.report.Files, s.report.Bytes = files, max(bytes-p.holes, 0)
+	if s.ledgers == nil {
 		if err := s.greet(); err != nil {
 			return err
 		}
 	}
-	s.passes++
-	u := &update{Sender: s, pass: p, total: unsent}
-	for i, source := range s.sources {
-		if err := s.stream.write(kindSelect, s.stream.fields().size(int64(i))); err != nil {
-			return err
-		}
-		if err := u.sendTree(ctx, source, s.replicas[i]); err != nil {
-			return fmt.Errorf("volume %s: %w", s.request.Volumes[i].Name, err)
-		}
+	u := &update{Sender: s, pass: p}
+	if err := u.eachTree(ctx, u.pruneTree); err != nil { // first, because that frees space
+		return err
 	}
-	return nil
-}
-
-// measure updates the report, and estimates how many bytes the pass will read.
-func (s *Sender) measure(p *pass) (unsent int64) {
-	var files, bytes int64
-	for _, source := range s.sources {
-		files += int64(len(source.inodes))
-		for _, n := range source.inodes {
-			if !n.is(unix.S_IFREG) {
-				continue
-			}
-			bytes += n.size
-			if n.sent == nil {
-				unsent += n.size
-			}
-		}
-	}
-	s.report.Files, s.report.Bytes = files, max(bytes-p.holes, 0)
-	return min(unsent, s.report.Bytes)
+	u.total = min(u.total, s.report.Bytes)
+	return u.eachTree(ctx, u.sendTree)
 }
 
 // greet begins the session, and learns what the receiver has.
@@ -226,29 +217,28 @@ func (s *Sender) greet() error {
 	if err := s.stream.send(kindHello, hello); err != nil {
 		return err
 	}
-	known := &inventory{lister: s.lister}
 	for range s.sources {
-		root, err := known.read(s.stream)
-		if err != nil {
+		known := &inventory{lister: s.lister, ledger: s.newLedger()}
+		s.ledgers = append(s.ledgers, known.ledger)
+		if err := known.read(s.stream); err != nil {
 			return err
 		}
-		s.replicas = append(s.replicas, root)
 	}
 	return nil
 }
 
 // verify reads the receiver's listings, and compares them with those of the latest walk.
 func (s *Sender) verify() error {
-	for i, source := range s.sources {
-		if err := s.verifyTree(source); err != nil {
+	for i, l := range s.listings {
+		if err := s.verifyTree(l); err != nil {
 			return fmt.Errorf("volume %s: %w", s.request.Volumes[i].Name, err)
 		}
 	}
 	return nil
 }
 
-func (s *Sender) verifyTree(source *source) error {
-	err := s.each(source, func(want listed) error {
+func (s *Sender) verifyTree(l *listing) error {
+	err := s.each(l, func(want *listed) error {
 		got, err := s.nextRecord()
 		switch {
 		case err != nil:

@@ -42,8 +42,9 @@ func tempDir(t testing.TB, disk string) string {
 func newMove(t testing.TB, from, to string, names ...string) *move {
 	m := &move{wrap: func(c net.Conn) net.Conn { return c }}
 	m.Barrier = func(context.Context) error { return nil }
-	m.receive.Spare = unlimited
+	m.Spare, m.receive.Spare = unlimited, unlimited
 	from, to = tempDir(t, from), tempDir(t, to)
+	m.Dir, m.receive.Dir = from, to
 	for _, name := range append([]string{"data"}, names...) {
 		m.Volumes = append(m.Volumes, Volume{name, filepath.Join(from, name)})
 		m.receive.Volumes = append(m.receive.Volumes, Volume{name, filepath.Join(to, name)})
@@ -86,6 +87,7 @@ func (m *move) connect(t testing.TB) session {
 	s, err := NewSender(m.wrap(conns[0]), m.SendRequest)
 	must(t, err)
 	s.settleTime = shortSettle
+	s.space.capacity, s.namesMemory = 2, 100 // so that small trees use the disk as large ones do
 	end := sync.OnceValue(func() error { return errors.Join(s.Close(), <-result) })
 	t.Cleanup(func() { _ = end() })
 	return session{s, end}

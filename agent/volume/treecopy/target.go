@@ -15,20 +15,14 @@ import (
 	"github.com/shepherd-project/shepherd/agent/host/tree"
 )
 
-const (
-	// spareInterval is how many bytes may be written between two checks of the space. A new file counts as a page.
-	spareInterval = 1 << 20
-	// writebackBytes is how much of a file is written before its writeback begins.
-	writebackBytes = 8 << 20
-)
+// writebackBytes is how much of a file is written before its writeback begins.
+const writebackBytes = 8 << 20
 
 // target applies the sender's changes to the selected tree. It trusts none of them: the kernel resolves each
 // parent beneath the root, without symlinks and mounts, and no call follows the last component.
 type target struct {
 	*lister
-	spare func() (tree.Usage, error)
-	// credit is what may be written before the next check of the space.
-	credit int64
+	quota quota
 
 	root *os.File
 	// dir is the parent of the latest path, and dirPath is its path.
@@ -142,30 +136,12 @@ func (t *target) applyToName(ctx context.Context, f *frame, name string) (err er
 	return f.invalid()
 }
 
-// take fails if the disk cannot spare that many more bytes, or no inode.
-func (t *target) take(bytes int64) error {
-	if t.credit -= bytes; t.credit >= 0 {
-		return nil
-	}
-	spare, err := t.spare()
-	switch {
-	case err != nil:
-		return err
-	case spare.Bytes < bytes:
-		return fmt.Errorf("%w: the disk is nearly full; free some space there", ErrNoSpace)
-	case spare.Files < 1:
-		return fmt.Errorf("%w: the disk has nearly no free inodes; delete files there", ErrNoSpace)
-	}
-	t.credit = min(spareInterval, spare.Bytes-bytes, min(spare.Files-1, spareInterval)*pageSize)
-	return nil
-}
-
 func (t *target) make(f *frame, dir int, base string) error {
 	n := inode{mode: f.uint32(), device: f.number(math.MaxUint32), target: f.text()}
 	if err := f.end(); err != nil {
 		return err
 	}
-	if err := t.take(pageSize); err != nil {
+	if err := t.quota.take(pageSize); err != nil {
 		return err
 	}
 	switch kind := n.mode & unix.S_IFMT; kind {
@@ -184,7 +160,7 @@ func (t *target) link(f *frame, dir int, base string) error {
 	if f.end() != nil || !isBelowRoot(existing) {
 		return f.invalid()
 	}
-	if err := t.take(pageSize); err != nil {
+	if err := t.quota.take(pageSize); err != nil {
 		return err
 	}
 	from, err := t.openDir(path.Dir(existing))
@@ -235,7 +211,7 @@ func (t *target) openFile(f *frame, dir int, name string) error {
 	how := unix.OpenHow{Flags: flags, Resolve: unix.RESOLVE_NO_XDEV | unix.RESOLVE_NO_SYMLINKS}
 	if f.kind == kindCreate {
 		how.Flags, how.Mode = flags|unix.O_CREAT|unix.O_EXCL, 0o600
-		if err := t.take(pageSize); err != nil {
+		if err := t.quota.take(pageSize); err != nil {
 			return err
 		}
 	} else {
@@ -285,7 +261,7 @@ func (t *target) applyToFile(f *frame) error {
 }
 
 func (t *target) write(offset int64, data []byte) error {
-	if err := t.take(int64(len(data))); err != nil {
+	if err := t.quota.take(int64(len(data))); err != nil {
 		return err
 	}
 	if _, err := t.file.WriteAt(data, offset); err != nil {

@@ -2,12 +2,11 @@ package treecopy
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
-	"slices"
-	"strings"
 
 	"golang.org/x/sys/unix"
 )
@@ -19,207 +18,290 @@ const (
 	maxWrite = 512 << 10
 )
 
-// update sends the differences between one walk and the replicas, and changes the replicas to match.
+// update sends the differences between the listings and the ledgers, and writes new ledgers.
 type update struct {
 	*Sender
-	pass   *pass
-	total  int64 // for the progress
-	memory replicaMemory
+	pass *pass
+	// total is how many bytes the pass will read, for the progress.
+	total int64
 
-	// These describe the present tree.
-	source *source
-	linked map[*inode]replicaName // the first path of each inode that has several
+	// These describe the present tree. now reads its listing, and old its ledger.
+	tree     int
+	now, old *cursor
+	next     *ledger
+	// claims has, by its link in the old ledger, the inode to which the pass has given a replica with several names.
+	// That is the inode's link in the listing, or claimedByOnlyName.
+	claims array
 }
 
-func (u *update) sendTree(ctx context.Context, s *source, root *replica) error {
-	u.source, u.linked = s, map[*inode]replicaName{}
-	if err := u.prune(&s.top, root, "."); err != nil { // first, because that frees space
-		return err
+const claimedByOnlyName = -1
+
+// eachTree calls work with the cursors at the root of each tree.
+func (u *update) eachTree(ctx context.Context, work func(context.Context) error) (err error) {
+	for u.tree = range u.sources {
+		if err := u.stream.write(kindSelect, u.stream.fields().size(int64(u.tree))); err != nil {
+			return err
+		}
+		if u.now, err = u.listings[u.tree].rows.cursorAt(0); err != nil {
+			return err
+		}
+		if u.old, err = u.ledgers[u.tree].rows.cursorAt(0); err != nil {
+			return err
+		}
+		if err := work(ctx); err != nil {
+			return fmt.Errorf("volume %s: %w", u.request.Volumes[u.tree].Name, err)
+		}
 	}
-	return u.sendDirectory(ctx, &s.top, root, ".")
+	return nil
 }
 
-// prune removes the names below a directory that have gone, or now have a file of another shape.
-func (u *update) prune(e *entry, dir *replica, path string) error {
-	kept := dir.children[:0]
-	for _, child := range dir.children {
-		i, found := slices.BinarySearchFunc(e.children, child.name, func(e entry, name string) int {
-			return strings.Compare(e.name, name)
-		})
-		if !found || u.shapeOf(e.children[i].inode) != child.shape {
-			if err := u.remove(dir, join(path, child.name)); err != nil {
+// merge joins the entries of a directory with those of its replica. gone gets each name that the directory has lost,
+// or that now has a file of another shape. visit gets each entry, and its replica or nil. It may merge the entries below.
+func (u *update) merge(dir string, depth int64, gone func(name string) error, visit func(*listed, *replica) error) error {
+	var item listed
+	var known replica
+	for {
+		hasNow, errNow := u.now.hasEntry(depth)
+		hasOld, errOld := u.old.hasEntry(depth)
+		if err := cmp.Or(errNow, errOld); err != nil || (!hasNow && !hasOld) {
+			return err
+		}
+		if hasOld && (!hasNow || u.old.name < u.now.name) {
+			if err := cmp.Or(gone(u.old.name), u.old.advance()); err != nil {
 				return err
 			}
 			continue
 		}
-		kept = append(kept, child)
-		if len(child.children) > 0 {
-			if err := u.prune(&e.children[i], child.replica, join(path, child.name)); err != nil {
-				return err
-			}
-		}
-	}
-	clear(dir.children[len(kept):])
-	dir.children = kept
-	return nil
-}
-
-func (u *update) remove(dir *replica, path string) error {
-	dir.attributes = 0
-	return u.stream.write(kindRemove, u.stream.fields().text(path))
-}
-
-// sendDirectory needs a pruned replica, whose names are among those of the entry.
-func (u *update) sendDirectory(ctx context.Context, e *entry, dir *replica, path string) error {
-	existing := dir.children
-	if len(existing) < len(e.children) {
-		dir.children = make([]replicaName, len(e.children))
-	}
-	for i := range e.children {
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-		child := &e.children[i]
+		err := u.take(u.listings[u.tree], u.now, dir, &item)
 		var old *replica
-		if len(existing) > 0 && existing[0].name == child.name {
-			old, existing = existing[0].replica, existing[1:]
+		if err == nil && hasOld && u.old.name == item.name {
+			old, err = &known, u.ledgers[u.tree].take(u.old, &known)
 		}
-		r, err := u.sendEntry(ctx, child, dir, old, join(path, child.name))
+		if err == nil && old != nil && old.shape != item.shape {
+			old, err = nil, gone(item.name)
+		}
 		if err != nil {
 			return err
 		}
-		dir.children[i] = replicaName{child.name, r}
-	}
-	return u.sendAttributes(e.inode, dir, path) // after the entries, which change the time
-}
-
-// sendEntry returns the replica that a name has afterwards. old is the one that it had, or nil.
-func (u *update) sendEntry(ctx context.Context, e *entry, dir, old *replica, path string) (*replica, error) {
-	if err := u.memory.add(replicaSize+len(e.name), u.memoryLimit); err != nil {
-		return nil, err
-	}
-	n := e.inode
-	first, isLink := u.linked[n]
-	if isLink && old == first.replica {
-		return old, nil
-	}
-	// A replica that this pass has given to another inode is a hard link which the source no longer has.
-	if old != nil && (isLink || old.claimed == u.passes) {
-		if err := u.remove(dir, path); err != nil {
-			return nil, err
-		}
-		old = nil
-	}
-	r, isNew := old, old == nil
-	if isNew {
-		r = &replica{shape: u.shapeOf(n)}
-		dir.attributes = 0
-	}
-	if isLink {
-		return first.replica, u.stream.write(kindLink, u.stream.fields().text(path).text(first.name))
-	}
-	r.claimed = u.passes
-	if n.hasHardLinks() {
-		u.linked[n] = replicaName{path, r}
-	}
-	var err error
-	switch {
-	case n.is(unix.S_IFREG):
-		err = u.sendFile(ctx, n, r, path, isNew)
-	case isNew:
-		shape := u.stream.fields().text(path).number(uint64(n.mode)).number(n.device).text(n.target)
-		err = u.stream.write(kindMake, shape)
-	}
-	if err != nil {
-		return nil, err
-	}
-	if n.is(unix.S_IFDIR) {
-		return r, u.sendDirectory(ctx, e, r, path)
-	}
-	for _, c := range r.chunks {
-		if err := u.memory.add(c.memory(), u.memoryLimit); err != nil {
-			return nil, err
+		if err := visit(&item, old); err != nil {
+			return err
 		}
 	}
-	return r, u.sendAttributes(n, r, path)
 }
 
-func (u *update) sendAttributes(n *inode, r *replica, path string) error {
-	attributes := u.attributesOf(n)
-	if attributes == r.attributes {
+func (u *update) pruneTree(ctx context.Context) error { return u.prune(ctx, ".", 0) }
+
+// prune removes the names below a directory that are gone, and adds up what the pass will read.
+func (u *update) prune(ctx context.Context, dir string, depth int64) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	remove := func(name string) error { return u.remove(join(dir, name)) }
+	return u.merge(dir, depth, remove, func(item *listed, old *replica) error {
+		if item.inode.is(unix.S_IFDIR) {
+			return u.prune(ctx, item.path(), depth+1)
+		}
+		if !item.again && (old == nil || !old.has(&item.inode)) {
+			u.total += item.size
+		}
+		return nil
+	})
+}
+
+func (u *update) remove(path string) error {
+	return u.stream.write(kindRemove, u.stream.fields().text(path))
+}
+
+func (u *update) sendTree(ctx context.Context) error {
+	u.next, u.claims = u.newLedger(), u.space.newArray()
+	_, err := u.sendEntries(ctx, ".", 0)
+	u.claims.close()
+	u.ledgers[u.tree].close()
+	u.ledgers[u.tree] = u.next
+	return err
+}
+
+// sendEntries reports whether the pass has added or removed a name, which changes the time of the directory.
+func (u *update) sendEntries(ctx context.Context, dir string, depth int64) (changed bool, err error) {
+	pruned := func(string) error {
+		changed = true
 		return nil
 	}
-	r.attributes = attributes
-	err := u.stream.write(kindAttributes, u.stream.fields().text(path).attributes(n).time(n.atime))
+	err = u.merge(dir, depth, pruned, func(item *listed, old *replica) error {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		old, err := u.claim(item, old)
+		if err != nil {
+			return err
+		}
+		changed = changed || old == nil
+		return u.sendEntry(ctx, item, old)
+	})
+	return changed, err
+}
+
+// claim returns the replica that a name keeps, or nil. It removes a name whose hard links are not those of the source.
+func (u *update) claim(item *listed, old *replica) (_ *replica, err error) {
+	if old == nil {
+		return nil, nil
+	}
+	var owner int64
+	if old.link != 0 {
+		if owner, err = u.claims.get(old.link); err != nil {
+			return nil, err
+		}
+	}
+	switch {
+	case item.again && owner == item.link:
+		return old, nil
+	case item.again || owner != 0:
+		return nil, u.remove(item.path())
+	case old.link != 0:
+		return old, u.claims.set(old.link, cmp.Or(item.link, claimedByOnlyName))
+	}
+	return old, nil
+}
+
+// sendEntry makes the receiver's file equal to the item. old is the replica that the name keeps, or nil.
+func (u *update) sendEntry(ctx context.Context, item *listed, old *replica) (err error) {
+	if item.again {
+		return u.sendLink(item, old)
+	}
+	r := old
+	if r == nil {
+		r = &replica{}
+	}
+	if item.inode.is(unix.S_IFREG) {
+		err = u.sendFile(ctx, item, r, old == nil)
+	} else {
+		err = u.sendOther(ctx, item, r, old == nil)
+	}
+	if err != nil || r.attributes == item.attributes {
+		return err
+	}
+	err = u.stream.write(kindAttributes, u.stream.fields().text(item.path()).attributes(&item.inode).time(item.inode.atime))
 	if errors.Is(err, ErrTooLarge) {
-		return u.pass.explain(err, path)
+		return u.pass.explain(err, item.path())
+	}
+	return err
+}
+
+func (u *update) sendLink(item *listed, old *replica) error {
+	if err := u.next.add(item, version{}); err != nil || old != nil {
+		return err
+	}
+	var first replica
+	if err := u.next.first(item.link, &first); err != nil {
+		return err
+	}
+	return u.stream.write(kindLink, u.stream.fields().text(item.path()).text(first.path))
+}
+
+// sendOther makes a file that is not regular, and sends the entries of a directory.
+func (u *update) sendOther(ctx context.Context, item *listed, r *replica, isNew bool) error {
+	n := &item.inode
+	if isNew {
+		shape := u.stream.fields().text(item.path()).number(uint64(n.mode)).number(n.device).text(n.target)
+		if err := u.stream.write(kindMake, shape); err != nil {
+			return err
+		}
+	}
+	if err := u.next.add(item, version{}); err != nil || !n.is(unix.S_IFDIR) {
+		return err
+	}
+	changed, err := u.sendEntries(ctx, item.path(), item.depth+1)
+	if changed {
+		r.attributes = 0
 	}
 	return err
 }
 
 // sendFile brings the content of a regular file up to date. If the file has gone since the walk, its replica
 // gets only the size, so that the receiver's listing still equals the walk.
-func (u *update) sendFile(ctx context.Context, n *inode, r *replica, path string, isNew bool) error {
-	if n.sent == r && r.of == n {
-		return nil
+func (u *update) sendFile(ctx context.Context, item *listed, r *replica, isNew bool) error {
+	n := &item.inode
+	if r.has(n) {
+		return u.keepContent(item, r, r.of)
 	}
-	n.sent, r.of = nil, n
-	open := kindOpen
+	path, open := item.path(), kindOpen
 	if isNew {
 		open = kindCreate
 	}
 	if err := u.stream.write(open, u.stream.fields().text(path).size(n.size)); err != nil {
 		return err
 	}
-	if r.size != n.size {
-		r.attributes = 0
-		r.resize(n.size, u.blockSize)
-	}
-	file, err := u.source.open(path, n)
+	r.resize(n.size, u.blockSize)
+	file, err := u.sources[u.tree].open(path, n)
 	if err != nil {
-		return u.pass.explain(err, path)
+		if err := u.pass.explain(err, path); err != nil {
+			return err
+		}
+		return u.keepContent(item, r, version{})
 	}
 	defer file.Close() // read-only
-	if err := u.sendContent(ctx, file, n, r); err != nil {
+	if err := u.sendContent(ctx, file, item, r); err != nil {
 		return fmt.Errorf("%.200q: %w", path, err)
 	}
-	n.sent = r
 	return nil
 }
 
-func (u *update) sendContent(ctx context.Context, file *os.File, n *inode, r *replica) error {
-	if n.settled { // later stores to its mapped pages must set the ctime
+// keepContent copies the hashes of a replica to the new ledger.
+func (u *update) keepContent(item *listed, r *replica, of version) error {
+	if err := u.next.add(item, of); err != nil {
+		return err
+	}
+	for {
+		c, err := r.nextChunk()
+		if c == nil {
+			return err
+		}
+		if err := u.next.addChunk(c.index, c.hashes[:c.count]); err != nil {
+			return err
+		}
+	}
+}
+
+// sendContent reads each chunk that has data in the file or in the replica. The latter may have become a hole.
+func (u *update) sendContent(ctx context.Context, file *os.File, item *listed, r *replica) error {
+	var of version
+	if item.inode.settled { // later stores to its mapped pages must set the ctime
 		if err := unix.SyncFileRange(int(file.Fd()), 0, 0, unix.SYNC_FILE_RANGE_WRITE_AND_WAIT); err != nil {
 			return err
 		}
+		of = item.inode.version()
+	}
+	if err := u.next.add(item, of); err != nil {
+		return err
 	}
 	indexes, err := u.chunksWithData(ctx, file, r.size)
 	if err != nil {
 		return err
 	}
-	old := r.chunks
-	for _, c := range old { // it may have become a hole
-		indexes = append(indexes, c.index)
-	}
-	slices.Sort(indexes)
-	indexes = slices.Compact(indexes)
-	r.chunks = make([]chunkHashes, len(indexes))
-	for i, index := range indexes {
-		if err := ctx.Err(); err != nil {
+	old, err := r.nextChunk()
+	for err == nil && (old != nil || len(indexes) > 0) {
+		var c chunkHashes
+		if old != nil && (len(indexes) == 0 || old.index <= indexes[0]) {
+			c = *old
+			old, err = r.nextChunk()
+		} else {
+			c.index = indexes[0]
+		}
+		if len(indexes) > 0 && indexes[0] == c.index {
+			indexes = indexes[1:]
+		}
+		if err := cmp.Or(err, ctx.Err()); err != nil {
 			return err
 		}
-		var before [blocksPerChunk]uint64
-		if len(old) > 0 && old[0].index == index {
-			copy(before[:], old[0].hashes)
-			old[0].hashes, old = nil, old[1:]
-		}
-		hashes, err := u.sendChunk(file, r, index, before[:])
+		hashes, err := u.sendChunk(file, r, c.index, c.hashes[:])
 		if err != nil {
 			return err
 		}
-		r.chunks[i] = chunkHashes{index, hashes}
+		if err := u.next.addChunk(c.index, hashes); err != nil {
+			return err
+		}
 	}
-	return nil
+	return err
 }
 
 // sendChunk sends the blocks whose hashes differ from before, and returns the new hashes.

@@ -92,6 +92,13 @@ func (f fields) size(n int64) fields    { return f.number(uint64(n)) }
 func (f fields) hash(h uint64) fields   { return binary.LittleEndian.AppendUint64(f, h) }
 func (f fields) text(s string) fields   { return append(f.number(uint64(len(s))), s...) }
 
+func (f fields) flag(set bool) fields {
+	if set {
+		return f.number(1)
+	}
+	return f.number(0)
+}
+
 func (f fields) time(t unix.Timespec) fields {
 	seconds, nanoseconds := t.Unix()
 	return f.size(seconds).size(nanoseconds)
@@ -138,6 +145,8 @@ func (f *frame) size() int64 { return int64(f.number(math.MaxInt64 / 2)) }
 
 func (f *frame) uint32() uint32 { return uint32(f.number(math.MaxUint32)) }
 
+func (f *frame) flag() bool { return f.number(1) == 1 }
+
 func (f *frame) take(length int) []byte {
 	if length > len(f.data) {
 		f.fail()
@@ -164,8 +173,8 @@ func (f *frame) time() unix.Timespec {
 	return unix.Timespec{Sec: seconds, Nsec: int64(f.number(999_999_999))}
 }
 
-func (f *frame) attributes() *inode {
-	n := &inode{mode: f.uint32(), uid: f.uint32(), gid: f.uint32(), mtime: f.time()}
+func (f *frame) attributes() inode {
+	n := inode{mode: f.uint32(), uid: f.uint32(), gid: f.uint32(), mtime: f.time()}
 	for count := f.number(maxFrame); count > 0 && !f.bad; count-- {
 		n.xattrs = append(n.xattrs, xattr{name: f.text(), value: f.text()})
 	}

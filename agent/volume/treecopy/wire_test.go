@@ -181,25 +181,24 @@ func FuzzInventory(f *testing.F) {
 		encode(kindHashes, fields{}.size(1).hash(3)), entry(1, "g", unix.S_IFREG, 1<<20, 1), encode(kindDone, nil)))
 	f.Add(encode(kindFailure, fields{}.size(1).text("full\x1b[2J")))
 	f.Fuzz(func(t *testing.T, stream []byte) {
-		s, err := NewSender(replay(stream), SendRequest{Volumes: []Volume{{"data", source}}})
+		s, err := NewSender(replay(stream), SendRequest{Volumes: []Volume{{"data", source}}, Dir: t.TempDir(), Spare: unlimited})
 		must(t, err)
 		defer s.Close()
 		s.useHashes(1, minBlockSize)
-		root, err := (&inventory{lister: s.lister}).read(s.stream)
-		if err != nil {
+		s.ledgers = []*ledger{s.newLedger()}
+		if err := (&inventory{lister: s.lister, ledger: s.ledgers[0]}).read(s.stream); err != nil {
 			if strings.ContainsAny(err.Error(), "\x1b\n") {
 				t.Errorf("the error %q has control characters", err)
 			}
 			return
 		}
-		s.replicas = []*replica{root}
 		must(t, s.transfer(t.Context(), &pass{settled: time.Unix(0, 0)}))
 		_ = s.verify() // it reads the rest
 	})
 }
 
 func TestEndlessListingIsRefused(t *testing.T) {
-	l := &lister{copier: copier{memoryLimit: 1 << 20}}
+	l := &lister{space: smallSpace(t, nothingSpare, 1<<20)}
 	l.useHashes(1, minBlockSize)
 	dir := record{name: ".", shape: l.shapeOf(&inode{mode: unix.S_IFDIR})}
 	listing := slices.Concat(encode(kindEntry, fields{}.record(dir)),
@@ -209,7 +208,7 @@ func TestEndlessListingIsRefused(t *testing.T) {
 	for index := range int64(1 << 16) {
 		must(t, s.send(kindHashes, fields{}.size(index).hash(1)))
 	}
-	if _, err := (&inventory{lister: l}).read(s); !errors.Is(err, ErrTooLarge) {
+	if err := (&inventory{lister: l, ledger: l.newLedger()}).read(s); !errors.Is(err, ErrTooLarge) {
 		t.Errorf("error = %v, want %v", err, ErrTooLarge)
 	}
 }

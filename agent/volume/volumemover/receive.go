@@ -102,7 +102,7 @@ func (w *worker) copyFrom(ctx context.Context, conn net.Conn) error {
 	if err != nil {
 		return err
 	}
-	request := treecopy.ReceiveRequest{Spare: w.spare}
+	request := treecopy.ReceiveRequest{Dir: w.cfg.LocalDir, Spare: w.spare}
 	rest := tree.Usage{Bytes: move.Bytes, Files: move.Files}
 	for i, v := range volumes {
 		path, err := w.cfg.Volumes.Incoming(v)

@@ -200,6 +200,8 @@ func (s *sender) session(ctx context.Context, peer string) error {
 	s.tell(func(r *volumemove.Report) { r.Problem = "" })
 	out, err := treecopy.NewSender(conn, treecopy.SendRequest{
 		Volumes: trees,
+		Dir:     s.cfg.LocalDir,
+		Spare:   s.spare,
 		Barrier: s.barrier,
 		Progress: func(done, total int64) {
 			s.note(func(r *volumemove.Report) { r.Done, r.Total = done, total })

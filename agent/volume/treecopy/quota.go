@@ -1,0 +1,35 @@
+package treecopy
+
+import (
+	"fmt"
+
+	"github.com/shepherd-project/shepherd/agent/host/tree"
+)
+
+// spareInterval is how many bytes may be written between two checks of the space. A new file counts as a page.
+const spareInterval = 1 << 20
+
+// quota keeps a writer within the space that its disk can spare.
+type quota struct {
+	spare func() (tree.Usage, error)
+	// credit is what may be written before the next check of the space.
+	credit int64
+}
+
+// take fails if the disk cannot spare that many more bytes, or no inode.
+func (q *quota) take(bytes int64) error {
+	if q.credit -= bytes; q.credit >= 0 {
+		return nil
+	}
+	spare, err := q.spare()
+	switch {
+	case err != nil:
+		return err
+	case spare.Bytes < bytes:
+		return fmt.Errorf("%w: the disk is nearly full; free some space there", ErrNoSpace)
+	case spare.Files < 1:
+		return fmt.Errorf("%w: the disk has nearly no free inodes; delete files there", ErrNoSpace)
+	}
+	q.credit = min(spareInterval, spare.Bytes-bytes, min(spare.Files-1, spareInterval)*pageSize)
+	return nil
+}

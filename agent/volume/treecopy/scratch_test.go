@@ -1,0 +1,137 @@
+package treecopy
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"runtime"
+	"slices"
+	"testing"
+
+	"github.com/shepherd-project/shepherd/agent/host/disktest"
+	"github.com/shepherd-project/shepherd/agent/host/tree"
+)
+
+func nothingSpare() (tree.Usage, error) { return tree.Usage{}, nil }
+
+// smallSpace caches only two pages.
+func smallSpace(t *testing.T, spare func() (tree.Usage, error), memoryLimit int64) *scratchSpace {
+	space, err := newScratchSpace(t.TempDir(), spare, memoryLimit)
+	must(t, err)
+	space.capacity = 2
+	return space
+}
+
+func TestInodeTableKeepsItsNumbers(t *testing.T) {
+	for name, spare := range map[string]func() (tree.Usage, error){"on the disk": unlimited, "in memory": nothingSpare} {
+		t.Run(name, func(t *testing.T) {
+			space := smallSpace(t, spare, 1<<30)
+			table := space.newInodeTable()
+			random := rand.New(rand.NewPCG(1, 2))
+			want := map[inodeID]int64{}
+			for range 10_000 {
+				id := inodeID{random.Uint64N(2), random.Uint64N(2000) << (32 * random.IntN(2))}
+				_, got, err := table.find(id)
+				must(t, err)
+				if got != want[id] {
+					t.Fatalf("%v has the number %d, want %d", id, got, want[id])
+				}
+				if got == 0 {
+					want[id], err = table.add(id)
+					must(t, err)
+				}
+			}
+			table.close()
+			if space.overflow != 0 || space.cache.Len() != 0 {
+				t.Errorf("%d refused and %d cached pages are left", space.overflow, space.cache.Len())
+			}
+		})
+	}
+}
+
+func TestNamesOfALargeDirectoryAreSorted(t *testing.T) {
+	path := t.TempDir()
+	var want []string
+	for i := range 3*namesPerRead + 1 {
+		want = append(want, fmt.Sprint(i))
+		must(t, os.Symlink("nowhere", path+"/"+want[i]))
+	}
+	slices.Sort(want)
+	dir, err := os.Open(path)
+	must(t, err)
+	defer dir.Close()
+	l := &lister{space: smallSpace(t, unlimited, 0), namesMemory: 100}
+	names, err := l.readNames(t.Context(), dir, 0)
+	must(t, err)
+	defer names.close()
+	var got []string
+	must(t, names.each(func(name string) error {
+		got = append(got, name)
+		return nil
+	}))
+	if !slices.Equal(got, want) || len(names.starts) < 2 {
+		t.Errorf("%d runs give %d names, of which the first are %q", len(names.starts), len(got), got[:min(len(got), 5)])
+	}
+}
+
+func TestMoveFromAFullDisk(t *testing.T) {
+	disk := disktest.Mount(t, "tmpfs", 1<<20)
+	m := newMove(t, disk, disktest.Mount(t, "tmpfs", 8<<20))
+	for i := range 1000 {
+		must(t, os.WriteFile(m.at(fmt.Sprint(i)), nil, 0o600))
+	}
+	if os.WriteFile(m.at("filler"), disktest.Random(2<<20), 0o600) == nil {
+		t.Fatal("the disk is not full")
+	}
+	s := m.connect(t)
+	s.ahead(t)
+	if s.space.overflow == 0 {
+		t.Error("the disk has refused no page")
+	}
+	m.finish(t, s)
+}
+
+func TestRemovalOfTheFirstHardLinkSendsNoContent(t *testing.T) {
+	m := newMoveInMemory(t)
+	must(t, os.WriteFile(m.at("a"), disktest.Random(1<<20), 0o600), os.Link(m.at("a"), m.at("b")))
+	s := m.connect(t)
+	before := s.ahead(t)
+	must(t, os.Remove(m.at("a")))
+	if sent := m.finish(t, s).Sent - before.Sent; sent != 0 {
+		t.Errorf("the last pass has sent %d bytes", sent)
+	}
+}
+
+func liveHeap() int64 {
+	runtime.GC()
+	var stats runtime.MemStats
+	runtime.ReadMemStats(&stats)
+	return int64(stats.HeapAlloc)
+}
+
+// The tree has the worst shape: one directory, and two names for each file. Its names alone exceed the limit.
+//
+//gate:slow
+//gate:norace
+func TestMemoryOfAMoveIsBounded(t *testing.T) {
+	const files, nameLength = 50_000, 250
+	const limit = 2 * (cachedPages*pageSize + 2*maxNamesMemory) // for both ends
+	m := newMoveInMemory(t)
+	for i := range files {
+		first, second := m.at(fmt.Sprintf("a%0*d", nameLength, i)), m.at(fmt.Sprintf("b%0*d", nameLength, i))
+		must(t, os.WriteFile(first, nil, 0o600), os.Link(first, second))
+	}
+	before := liveHeap()
+	s := m.connect(t)
+	s.space.capacity, s.namesMemory = cachedPages, maxNamesMemory
+	var steps, peak int64
+	s.verifiedPass(t, func() {
+		if steps++; steps%10_000 == 0 {
+			peak = max(peak, liveHeap()-before)
+		}
+	})
+	if peak = max(peak, liveHeap()-before); peak > limit {
+		t.Errorf("both ends hold %d MiB, want at most %d", peak>>20, limit>>20)
+	}
+	m.finish(t, s)
+}

@@ -1,0 +1,194 @@
+package treecopy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+
+	"golang.org/x/sys/unix"
+)
+
+// walker is a pass over one tree of a session. It writes a new listing, and holds only the directories of one path.
+type walker struct {
+	*lister
+	pass    *pass
+	source  *source
+	listing *listing
+	// previous reads the listing of the walk before, which spares this one the attributes of unchanged files.
+	previous *cursor
+	// linked numbers the inodes that may have several names. firstRows has their offsets in the listing.
+	linked    *inodeTable
+	firstRows array
+	// path is that of the present file, for errors.
+	path []byte
+	// heldNames is the memory of the names that the directories of the path hold.
+	heldNames int
+}
+
+// walk runs a pass, and replaces the listings.
+func (l *lister) walk(ctx context.Context, p *pass) error {
+	p.copier = &l.copier
+	for i, s := range l.sources {
+		w := &walker{lister: l, pass: p, source: s, listing: l.newListing(), linked: l.space.newInodeTable(), firstRows: l.space.newArray()}
+		err := w.run(ctx, l.listings[i])
+		w.linked.close()
+		w.firstRows.close()
+		l.listings[i].close()
+		l.listings[i] = w.listing
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (w *walker) run(ctx context.Context, previous *listing) (err error) {
+	if w.previous, err = previous.rows.cursorAt(0); err != nil {
+		return err
+	}
+	w.path = []byte("/")
+	if err := w.visit(ctx, int(w.source.root.Fd()), ".", 0); err != nil {
+		return err
+	}
+	if w.listing.files == 0 {
+		return fmt.Errorf("%s was removed", w.source.Source)
+	}
+	if err := w.source.checkPath(); err != nil {
+		return err
+	}
+	return w.listing.numberLinks(w.linked.count)
+}
+
+// checkPath fails if the path has come to mean another directory. A session can last for hours, and its caller
+// judges the trees by their paths.
+func (s *source) checkPath() error {
+	opened, err := s.root.Stat()
+	if err != nil {
+		return err
+	}
+	named, err := os.Stat(s.Source)
+	if err != nil {
+		return err
+	}
+	if !os.SameFile(opened, named) {
+		return fmt.Errorf("%s was replaced by another directory during the copy", s.Source)
+	}
+	return nil
+}
+
+// visit lists a name in the open directory dir, unless the file has gone.
+func (w *walker) visit(ctx context.Context, dir int, name string, depth int64) error {
+	err := w.add(ctx, dir, name, depth)
+	if _, named := errors.AsType[pathError](err); named || err == nil || ctx.Err() != nil {
+		return err
+	}
+	return w.pass.explain(err, string(w.path))
+}
+
+// add writes the row of a file only after all that can find the file gone, because a row cannot be taken back.
+func (w *walker) add(ctx context.Context, dir int, name string, depth int64) error {
+	var st unix.Stat_t
+	if err := statEntry(ctx, dir, name, len(w.path), &st); err != nil {
+		return err
+	}
+	r := row{depth: depth, name: name}
+	if err := w.recall(&r, &st); err != nil {
+		return err
+	}
+	unchanged := r.inode.matches(&st) && (r.inode.settled || r.again)
+	if !unchanged && !r.again { // all names of an inode must have one description
+		r.inode = inode{id: inodeID{st.Dev, st.Ino}}
+		if err := w.pass.refresh(ctx, w.source, dir, &entry{name: name, inode: &r.inode}, &st); err != nil {
+			return err
+		}
+	}
+	isDir := st.Mode&unix.S_IFMT == unix.S_IFDIR
+	var err error
+	if isDir {
+		err = w.addDirectory(ctx, dir, &r, &st)
+	} else {
+		err = w.addRow(&r, &st)
+	}
+	if err != nil || !w.pass.last() || (unchanged && !isDir) {
+		return err
+	}
+	return w.pass.checkStill(dir, name, &st)
+}
+
+// mayHaveLinks also holds for a file whose other names are outside of the tree.
+func mayHaveLinks(st *unix.Stat_t) bool { return st.Nlink > 1 && st.Mode&unix.S_IFMT != unix.S_IFDIR }
+
+// recall fills in what an earlier name of the inode has in this walk, or else what the name had in the previous one.
+func (w *walker) recall(r *row, st *unix.Stat_t) (err error) {
+	if mayHaveLinks(st) {
+		if _, r.candidate, err = w.linked.find(inodeID{st.Dev, st.Ino}); err != nil {
+			return err
+		}
+	}
+	if r.again = r.candidate != 0; r.again {
+		offset, err := w.firstRows.get(r.candidate)
+		if err != nil {
+			return err
+		}
+		first, err := w.listing.rows.cursorAt(offset)
+		r.inode = first.row().inode
+		return err
+	}
+	found, err := w.previous.seek(r.depth, r.name)
+	if !found {
+		return err
+	}
+	r.inode = w.previous.row().inode
+	return w.previous.advance()
+}
+
+func (w *walker) addRow(r *row, st *unix.Stat_t) (err error) {
+	if !r.again {
+		if err := w.pass.countHoles(st); err != nil {
+			return err
+		}
+	}
+	if r.again || !mayHaveLinks(st) {
+		_, err := w.listing.add(r)
+		return err
+	}
+	if r.candidate, err = w.linked.add(r.inode.id); err != nil {
+		return err
+	}
+	offset, err := w.listing.add(r)
+	if err != nil {
+		return err
+	}
+	return w.firstRows.set(r.candidate, offset)
+}
+
+func (w *walker) addDirectory(ctx context.Context, parent int, r *row, st *unix.Stat_t) error {
+	fd, err := openSame(parent, r.name, unix.O_RDONLY|unix.O_DIRECTORY, st)
+	if err != nil {
+		return err
+	}
+	dir := os.NewFile(uintptr(fd), r.name)
+	defer dir.Close() // read-only
+	names, err := w.readNames(ctx, dir, w.heldNames)
+	defer names.close()
+	if err != nil {
+		return err
+	}
+	if err := w.addRow(r, st); err != nil {
+		return err
+	}
+	length, depth := len(w.path), r.depth+1
+	w.heldNames += names.memory
+	err = names.each(func(name string) error {
+		if depth > 1 {
+			w.path = append(w.path, '/')
+		}
+		w.path = append(w.path, name...)
+		err := w.visit(ctx, fd, name, depth)
+		w.path = w.path[:length]
+		return err
+	})
+	w.heldNames -= names.memory
+	return err
+}
