@@ -1,7 +1,6 @@
 package ingress
 
 import (
-	"maps"
 	"net/netip"
 	"slices"
 
@@ -59,33 +58,14 @@ func ReduceSlice(s *discoveryv1.EndpointSlice) *Slice {
 
 // Endpoints returns the table with its backends. slicesOf returns the slices of a Service.
 func (r *Result) Endpoints(slicesOf func(Name) []*Slice) *routetable.Table {
-	table := *r.Table
-	table.Backends = make(map[string]routetable.Backend, len(r.Backends))
-	backends, endpoints := map[string]int{}, map[string]int{} // by namespace
-	for key, port := range r.Backends {
-		namespace := port.Service.Namespace
-		backend := port.backend(slicesOf(port.Service), r.Recorded[namespace])
-		table.Backends[key] = backend
-		backends[namespace]++
-		endpoints[namespace] += len(backend.Endpoints)
-	}
-	maps.DeleteFunc(endpoints, func(_ string, n int) bool { return n <= namespaceEndpoints })
-	if len(endpoints) == 0 {
-		return &table
-	}
-	for key, port := range r.Backends {
-		if namespace := port.Service.Namespace; endpoints[namespace] > namespaceEndpoints {
-			table.Backends[key] = healthiest(table.Backends[key], max(1, namespaceEndpoints/backends[namespace]))
-		}
-	}
-	return &table
+	return new(EndpointTracker).Update(r, slicesOf)
 }
 
 // healthiest leaves a backend at most n endpoints.
 func healthiest(b routetable.Backend, n int) routetable.Backend {
 	if len(b.Endpoints) > n {
-		slices.SortStableFunc(b.Endpoints, func(x, y routetable.Endpoint) int { return health(y) - health(x) })
-		b.Endpoints = slices.Clone(b.Endpoints[:n])
+		sorted := slices.SortedStableFunc(slices.Values(b.Endpoints), func(x, y routetable.Endpoint) int { return health(y) - health(x) })
+		b.Endpoints = slices.Clone(sorted[:n])
 	}
 	return b
 }

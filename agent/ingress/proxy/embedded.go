@@ -30,7 +30,7 @@ func (e *Embedded) Set(table *routetable.Table) {
 	s := e.server
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	compiled := compile(table, s.routes.Load())
+	compiled := s.compiler.compile(table)
 	for _, b := range compiled.backends {
 		for _, endpoint := range b.set.Load().all {
 			endpoint.probing.Store(true) // a probe needs a socket

@@ -246,7 +246,7 @@ func (x *exchange) finish() {
 }
 
 func (x *exchange) record(took time.Duration) {
-	counters := x.routes.counters[""]
+	counters := x.routes.unrouted
 	if x.rule != nil {
 		counters = x.rule.counters
 	}

@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"crypto/x509"
 	"encoding/pem"
+	"encoding/json"
 	"fmt"
 	"io"
 	"net"
@@ -38,7 +39,7 @@ func newFixture(t *testing.T, endpoints ...netip.AddrPort) *fixture {
 	f.table = routetable.Table{Version: routetable.Version, Listeners: []routetable.Listener{{
 		Port: addressOf(l.Addr()).Port(), Hosts: []routetable.Host{{Rules: []routetable.Rule{toWeb}}},
 	}}, Backends: map[string]routetable.Backend{"web": {Endpoints: ready(endpoints...)}}}
-	must(f.server.apply(&f.table, []*net.TCPListener{l}))
+	must(f.server.apply(f.copyOfTable(), []*net.TCPListener{l}))
 	t.Cleanup(func() {
 		f.server.drain()
 		f.server.log.flushMu.Lock() // for good: a late line must not create a file while the directory is removed
@@ -55,9 +56,15 @@ func must[T any](value T, err error) T {
 	return value
 }
 
+// copyOfTable returns f.table as the proxy would get it from an agent. A table that was applied must not change.
+func (f *fixture) copyOfTable() *routetable.Table {
+	table := &routetable.Table{}
+	return must(table, json.Unmarshal(must(json.Marshal(&f.table)), table))
+}
+
 // apply serves f.table as it is now.
 func (f *fixture) apply() (warnings []string) {
-	return must(f.server.apply(&f.table, must(listenersOf(must(f.server.copySockets())))))
+	return must(f.server.apply(f.copyOfTable(), must(listenersOf(must(f.server.copySockets())))))
 }
 
 func (f *fixture) setRules(rules ...routetable.Rule) (warnings []string) {

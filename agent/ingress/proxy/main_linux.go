@@ -138,8 +138,15 @@ func (c *controller) serve(l *net.UnixListener) {
 // agentLink is the connection of one agent.
 type agentLink struct {
 	*net.UnixConn
-	// table is the last one that was applied. Its certificates are empty, so a patch does not parse them again.
+	// table is the last one that was applied. Its certificates are empty, because they would only take memory.
 	table *routetable.Table
+}
+
+func (agent *agentLink) keep(applied *Request) {
+	agent.table = applied.Table
+	if applied.Patch == nil || len(applied.Patch.Certificates.Set) > 0 {
+		agent.table = applied.Table.WithoutCertificates(func(_ string, c routetable.Certificate) bool { return c.Chain != nil })
+	}
 }
 
 func (c *controller) handle(agent *agentLink) error {
@@ -156,7 +163,7 @@ func (c *controller) handle(agent *agentLink) error {
 	if err == nil && request.Table != nil {
 		reply.Warnings, err = c.server.apply(request.Table, sockets)
 		if err == nil {
-			agent.table = request.Table.WithoutCertificates(func(_ string, c routetable.Certificate) bool { return c.Chain != nil })
+			agent.keep(&request)
 		}
 	} else {
 		closeAll(sockets)

@@ -41,21 +41,21 @@ func (s *Server) passThrough(c *conn, r *routes, l *listener) bool {
 			status = http.StatusBadGateway
 		}
 		o := outcome{status: status, responder: routetable.ByBackend, endpoint: e, waited: time.Since(began)}
-		l.passed[to].add(o, time.Now())
+		to.traffic.add(o, time.Now())
 		if err != nil {
 			s.log.error("TLS passthrough of " + to.Route + ": " + err.Error())
 		} else {
 			written = relay(c, backend, r.limits.StallTimeout)
 		}
 	}
-	r.counters[to.Route].add(status, written, time.Since(began))
+	to.counters.add(status, written, time.Since(began))
 	return true
 }
 
 // passthrough returns that of a server name, or nil.
-func (l *listener) passthrough(name string) *routetable.Passthrough {
+func (l *listener) passthrough(name string) *passthrough {
 	for h := range l.router.Hosts(name) {
-		return h.Passthrough
+		return l.host(h.Key()).passthrough
 	}
 	return nil
 }

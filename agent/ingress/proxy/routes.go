@@ -3,10 +3,7 @@ package proxy
 import (
 	"cmp"
 	"crypto/tls"
-	"fmt"
-	"net/http"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -15,16 +12,15 @@ import (
 )
 
 // routes is a compiled routing table. It is immutable, and a new one replaces it atomically.
-// Backends, counters and patterns pass from one to the next.
+// Both share the sites and the backends that have not changed.
 type routes struct {
-	listeners    map[netip.AddrPort]*listener
-	certificates map[string]*tls.Certificate
-	backends     map[string]*backend
-	counters     map[string]*counters
-	traffic      map[routetable.RuleKey]ruleTraffic
-	challenges   map[challengeKey]string
-	patterns     map[string]pattern
-	passwords    map[string]map[string]string
+	listeners  map[netip.AddrPort]*listener
+	sites      map[string]*compiledSite // by routetable.HostKey.Name
+	backends   map[string]*backend
+	challenges map[challengeKey]string
+	passwords  map[string]map[string]string
+	// unrouted counts the requests that no rule has taken.
+	unrouted *counters
 
 	trustedProxies, proxyProtocolFrom prefixes
 	limits                            routetable.Limits
@@ -47,40 +43,32 @@ type listener struct {
 	// anyPassthrough: the server name must be read before the handshake.
 	anyPassthrough bool
 	router         *routetable.Router
-	// These have what the proxy adds to the router's rules and hosts.
-	rules        map[*routetable.Rule]*rule
-	certificates map[*routetable.Host][]*tls.Certificate
-	passed       map[*routetable.Passthrough]*traffic
+	// address finds the listener's hosts among those of sites.
+	address netip.AddrPort
+	sites   map[string]*compiledSite
 }
 
-// compile builds the routes of a table. A certificate without content is the one of previous.
-func compile(t *routetable.Table, previous *routes) *routes {
-	r := &routes{
-		listeners: map[netip.AddrPort]*listener{}, certificates: make(map[string]*tls.Certificate, len(t.Certificates)),
-		backends: make(map[string]*backend, len(t.Backends)), counters: make(map[string]*counters, len(previous.counters)),
-		challenges: map[challengeKey]string{}, patterns: map[string]pattern{}, passwords: t.Passwords,
-		trustedProxies: t.TrustedProxies, proxyProtocolFrom: t.ProxyProtocolFrom, limits: withDefaults(t.Limits), accessLog: !t.NoAccessLog,
-	}
-	r.traffic = make(map[routetable.RuleKey]ruleTraffic, len(previous.traffic))
-	r.addCertificates(t.Certificates, previous.certificates)
-	for key, b := range t.Backends {
-		known := previous.backends[key]
-		if known == nil {
-			known = &backend{key: key}
+func newListener(from *routetable.Listener, sites map[string]*compiledSite, anyPassthrough bool) *listener {
+	l := &listener{port: from.Port, tls: from.TLS, anyPassthrough: anyPassthrough, address: ListenAddress(from), sites: sites}
+	l.router = routetable.RouterOver(func(key routetable.HostKey) *routetable.HostMatcher {
+		if h := l.host(key); h != nil {
+			return h.matcher
 		}
-		known.update(b)
-		r.backends[key] = known
+		return nil
+	})
+	return l
+}
+
+// host returns nil if the listener has no such host.
+func (l *listener) host(key routetable.HostKey) *compiledHost {
+	if s := l.sites[key.Name]; s != nil {
+		for _, h := range s.hosts {
+			if h.listener == l.address && h.Key() == key {
+				return h
+			}
+		}
 	}
-	for _, c := range t.Challenges {
-		r.challenges[challengeKey{c.Host, c.Token}] = c.Response
-	}
-	r.countersFor("", previous)
-	for i := range t.Listeners {
-		l := &t.Listeners[i]
-		r.listeners[ListenAddress(l)] = r.compileListener(l, previous)
-	}
-	r.forgetRepaired(previous)
-	return r
+	return nil
 }
 
 // ListenAddress returns the address of a listener. That for all addresses is [::].
@@ -100,85 +88,6 @@ func withDefaults(l routetable.Limits) routetable.Limits {
 	}
 }
 
-func (r *routes) addCertificates(all map[string]routetable.Certificate, previous map[string]*tls.Certificate) {
-	for key, c := range all {
-		parsed := previous[key] // it also stays if its replacement is invalid
-		if len(c.Chain) > 0 {
-			if pair, err := tls.X509KeyPair(c.Chain, c.Key); err != nil {
-				r.warnings = append(r.warnings, fmt.Sprintf("certificate %s: %v", key, err))
-			} else {
-				parsed = &pair
-			}
-		}
-		if parsed != nil {
-			r.certificates[key] = parsed
-		}
-	}
-}
-
-func (r *routes) countersFor(route string, previous *routes) *counters {
-	c := previous.counters[route]
-	if c == nil {
-		c = r.counters[route]
-	}
-	if c == nil {
-		c = &counters{}
-	}
-	r.counters[route] = c
-	return c
-}
-
-type pattern struct {
-	regexp *regexp.Regexp
-	err    error
-}
-
-// regexpFor compiles an expression once for all hosts and tables that have it.
-func (r *routes) regexpFor(expression string, previous *routes) (*regexp.Regexp, error) {
-	p := cmp.Or(r.patterns[expression], previous.patterns[expression])
-	if p == (pattern{}) {
-		p.regexp, p.err = regexp.Compile(expression)
-	}
-	r.patterns[expression] = p
-	return p.regexp, p.err
-}
-
-func (r *routes) compileListener(from *routetable.Listener, previous *routes) *listener {
-	compile := func(expression string) (*regexp.Regexp, error) { return r.regexpFor(expression, previous) }
-	compileWhole := func(expression string) (*regexp.Regexp, error) { return compile(`^(?:` + expression + `)$`) }
-	l := &listener{port: from.Port, tls: from.TLS, router: routetable.NewRouter(from, compile),
-		rules: make(map[*routetable.Rule]*rule, len(from.Hosts)), certificates: map[*routetable.Host][]*tls.Certificate{},
-		passed: map[*routetable.Passthrough]*traffic{}}
-	for i := range from.Hosts {
-		h := &from.Hosts[i]
-		if h.Passthrough != nil && l.tls {
-			l.anyPassthrough = true
-			r.countersFor(h.Passthrough.Route, previous)
-			key := routetable.RuleKey{Route: h.Passthrough.Route, Host: h.Name}
-			l.passed[h.Passthrough] = r.trafficFor(key, []*backend{r.backends[h.Passthrough.Backend]}, previous)
-		}
-		for _, key := range h.Certificates {
-			if c := r.certificates[key]; c != nil {
-				l.certificates[h] = append(l.certificates[h], c)
-			}
-		}
-		for j := range h.Rules {
-			source := &h.Rules[j]
-			u, err := compileRule(source, r.backends, compileWhole)
-			if err = cmp.Or(l.router.Err(source), err); err != nil {
-				r.warnings = append(r.warnings, fmt.Sprintf("%s: %v", u.Route, err))
-				u.Response = &routetable.Response{Status: http.StatusInternalServerError, Body: "The route is invalid.\n"}
-			}
-			u.counters = r.countersFor(u.Route, previous)
-			key := routetable.RuleKey{Route: u.Route, Host: h.Name, Path: u.Match.Path}
-			u.traffic = r.trafficFor(key, u.backends(), previous)
-			r.noteSources(key, u.Access)
-			l.rules[source] = u
-		}
-	}
-	return l
-}
-
 // listenerAt returns the listener for a connection's local address, or nil.
 func (r *routes) listenerAt(local netip.AddrPort) *listener {
 	if l := r.listeners[local]; l != nil {
@@ -194,14 +103,17 @@ func (l *listener) choose(x *exchange) routetable.Choice {
 		Host: x.host, Authority: r.Host, Path: x.path.decoded, Method: r.Method, Header: r.Header, RawQuery: r.URL.RawQuery,
 	}
 	choice := l.router.Choose(&request)
-	x.rule, x.query = l.rules[choice.Rule], request.Query
+	x.rule, x.query = nil, request.Query
+	if choice.Rule != nil {
+		x.rule = l.host(choice.Host.Key()).rules[choice.Rule]
+	}
 	return choice
 }
 
 // certificate returns the one for a handshake, or nil.
 func (l *listener) certificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 	for h := range l.router.Hosts(strings.ToLower(hello.ServerName)) {
-		certificates := l.certificates[h]
+		certificates := l.host(h.Key()).certificates
 		for _, c := range certificates {
 			if len(certificates) == 1 || hello.SupportsCertificate(c) == nil {
 				return c, nil

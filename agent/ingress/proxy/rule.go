@@ -29,7 +29,7 @@ type target struct {
 }
 
 // compileRule returns a rule even with an error.
-func compileRule(from *routetable.Rule, backends map[string]*backend, compileWhole regexpCompiler) (*rule, error) {
+func compileRule(from *routetable.Rule, backendOf func(key string) *backend, compileWhole regexpCompiler) (*rule, error) {
 	u := &rule{Rule: from, Response: from.Response}
 	if u.Level > 0 && u.Level <= routetable.RuleLevel {
 		u.Response = nil
@@ -45,12 +45,12 @@ func compileRule(from *routetable.Rule, backends map[string]*backend, compileWho
 	}
 	for i := range from.Targets {
 		t := &from.Targets[i]
-		u.targets = append(u.targets, target{t, backends[t.Backend]})
+		u.targets = append(u.targets, target{t, backendOf(t.Backend)})
 		u.weight += uint64(t.Weight)
 	}
 	if c := from.Canary; c != nil {
 		var canaryErr error
-		u.canary, canaryErr = compileCanary(c, backends, compileWhole)
+		u.canary, canaryErr = compileCanary(c, backendOf, compileWhole)
 		err = errors.Join(err, canaryErr)
 	}
 	if u.Response != nil && (u.Response.Status < 200 || u.Response.Status > 599) || u.Location != nil && u.Location.Status/100 != 3 ||

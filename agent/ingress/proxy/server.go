@@ -42,8 +42,9 @@ type Server struct {
 	draining atomic.Bool
 	active   sync.WaitGroup // accept loops and connections
 
-	mu      sync.Mutex
-	sockets map[netip.AddrPort]*net.TCPListener
+	mu       sync.Mutex
+	compiler *compiler
+	sockets  map[netip.AddrPort]*net.TCPListener
 }
 
 // newServer returns a Server for at most capacity connections, and as many requests in flight.
@@ -52,7 +53,8 @@ func newServer(capacity int, accessLog *accessLog) *Server {
 	s.wideWindows, s.spool, s.passwords = newLimiter(capacity/connectionsPerWideWindow), newSpool(filepath.Dir(accessLog.path)), newPasswordChecker()
 	s.tls = &tls.Config{GetCertificate: s.certificate, MinVersion: tls.VersionTLS12, NextProtos: []string{"h2", "http/1.1"}}
 	s.reverse = newReverseProxy(log.New(accessLog, "", 0))
-	s.routes.Store(compile(&routetable.Table{}, &routes{}))
+	s.compiler = newCompiler()
+	s.routes.Store(s.compiler.compile(&routetable.Table{}))
 	return s
 }
 
@@ -65,7 +67,7 @@ func (s *Server) apply(table *routetable.Table, sockets []*net.TCPListener) (war
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	r := compile(table, s.routes.Load())
+	r := s.compiler.compile(table)
 	if f := s.front.Load(); f == nil || f.headerBytes != r.limits.HeaderBytes || f.headerTimeout != r.limits.HeaderTimeout {
 		s.front.Store(s.newFront(r.limits))
 	}

@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"maps"
 	"sync/atomic"
 	"time"
 )
@@ -48,7 +49,12 @@ func (c *counters) add(status int, bytes int64, took time.Duration) {
 func (s *Server) stats() *Stats {
 	stats := &Stats{Connections: s.connections.inUse(), Requests: s.requests.inUse(), RefusedConnections: s.refused.Load(),
 		Retries: s.retries.Load(), DroppedLogLines: s.log.dropped.Load(), Routes: map[string]RouteStats{}}
-	for route, c := range s.routes.Load().counters {
+	routes := s.routes.Load()
+	all := map[string]*counters{"": routes.unrouted}
+	for _, site := range routes.sites {
+		maps.Copy(all, site.counters)
+	}
+	for route, c := range all {
 		r := RouteStats{Seconds: float64(c.microseconds.Load()) / 1e6, Bytes: c.bytes.Load()}
 		for i := range r.Durations { // before the classes, so that no bucket exceeds their sum
 			r.Durations[i] = c.durations[i].Load()

@@ -54,8 +54,8 @@ type canary struct {
 	headerValue *regexp.Regexp
 }
 
-func compileCanary(from *routetable.Canary, backends map[string]*backend, compileWhole regexpCompiler) (c *canary, err error) {
-	c = &canary{Canary: from, target: target{&from.Target, backends[from.Target.Backend]}}
+func compileCanary(from *routetable.Canary, backendOf func(key string) *backend, compileWhole regexpCompiler) (c *canary, err error) {
+	c = &canary{Canary: from, target: target{&from.Target, backendOf(from.Target.Backend)}}
 	if from.HeaderValue != "" {
 		c.headerValue, err = compileWhole(from.HeaderValue)
 	}

@@ -239,9 +239,12 @@ type ruleTraffic struct {
 	sources routetable.Sources
 }
 
+// isServed reports whether new requests have an endpoint to go to. b may be nil.
+func (b *backend) isServed() bool { return b != nil && len(b.set.Load().usable) > 0 }
+
 // trafficFor returns the counts for a rule with these backends. A nil backend is an invalid reference.
-func (r *routes) trafficFor(key routetable.RuleKey, backends []*backend, previous *routes) *traffic {
-	t := r.traffic[key]
+func (s *compiledSite) trafficFor(key routetable.RuleKey, backends []*backend, previous *compiledSite) *traffic {
+	t := s.traffic[key]
 	if t.traffic == nil {
 		t.traffic = previous.traffic[key].traffic
 	}
@@ -249,13 +252,13 @@ func (r *routes) trafficFor(key routetable.RuleKey, backends []*backend, previou
 		t.traffic = newTraffic(time.Now())
 	}
 	for _, b := range backends {
-		if b == nil || len(b.set.Load().usable) == 0 {
+		if !b.isServed() {
 			t.unserved = true
 		} else if !slices.Contains(t.backends, b) {
 			t.backends = append(t.backends, b)
 		}
 	}
-	r.traffic[key] = t
+	s.traffic[key] = t
 	return t.traffic
 }
 
@@ -276,18 +279,18 @@ func (u *rule) backends() (all []*backend) {
 }
 
 // noteSources must follow trafficFor.
-func (r *routes) noteSources(key routetable.RuleKey, access *routetable.Access) {
+func (s *compiledSite) noteSources(key routetable.RuleKey, access *routetable.Access) {
 	if access != nil && len(access.Allow) > 0 {
-		t := r.traffic[key]
+		t := s.traffic[key]
 		t.sources = access.Sources
-		r.traffic[key] = t
+		s.traffic[key] = t
 	}
 }
 
 // forgetRepaired ends the series of the rules that the table has given other backends, or an endpoint at last.
 // It also ends the refusals of an allow list that has changed.
-func (r *routes) forgetRepaired(previous *routes) {
-	for key, t := range r.traffic {
+func (s *compiledSite) forgetRepaired(previous *compiledSite) {
+	for key, t := range s.traffic {
 		t.screenBy(t.sources)
 		if before := previous.traffic[key]; before.unserved != t.unserved || !slices.Equal(before.backends, t.backends) {
 			t.mu.Lock()
@@ -299,10 +302,12 @@ func (r *routes) forgetRepaired(previous *routes) {
 
 func (s *Server) traffic(now time.Time) *routetable.Traffic {
 	out := &routetable.Traffic{Process: processStart.Format(time.RFC3339Nano)}
-	for key, t := range s.routes.Load().traffic {
-		if counts, used := t.read(now); used {
-			counts.RuleKey = key
-			out.Rules = append(out.Rules, counts)
+	for _, site := range s.routes.Load().sites {
+		for key, t := range site.traffic {
+			if counts, used := t.read(now); used {
+				counts.RuleKey = key
+				out.Rules = append(out.Rules, counts)
+			}
 		}
 	}
 	out.Rules = mostImportant(out.Rules)

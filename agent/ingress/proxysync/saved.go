@@ -8,7 +8,6 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"reflect"
 	"slices"
 	"time"
 
@@ -70,8 +69,7 @@ func replay(journal []byte) (saved savedTable, err error) {
 // saveIsDue lets changes of endpoints collect, but not those of routes: the next agent gives the saved
 // table to the proxy, and an outdated one would undo a refusal or a redirect.
 func (s *Syncer) saveIsDue(table *routetable.Table) bool {
-	return time.Since(s.savedAt) >= syncInterval/2 || s.saved.Table == nil ||
-		!reflect.DeepEqual(table.Listeners, s.saved.Table.Listeners) || !reflect.DeepEqual(table.Passwords, s.saved.Table.Passwords)
+	return time.Since(s.savedAt) >= syncInterval/2 || s.saved.Table == nil || !routetable.SameRoutes(table, s.saved.Table)
 }
 
 func (s *Syncer) save(table *routetable.Table) {

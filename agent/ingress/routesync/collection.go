@@ -3,7 +3,6 @@ package routesync
 import (
 	"context"
 	"fmt"
-	"maps"
 	"reflect"
 	"slices"
 
@@ -29,11 +28,24 @@ type collection[O metav1.Object, T any] struct {
 	changed func(name ingress.Name, old, now *T)
 	// optional is set for a kind that the servers may lack. It is empty then.
 	optional bool
+	// keepsList is set for a kind that ingress.Input has as a list.
+	keepsList bool
 
 	items map[ingress.Name]*T
+	// list has the items too, if keepsList is set. They keep their order, which ingress.Tracker compares fastest.
+	list []*T
 }
 
-func (c *collection[O, T]) values() []*T { return slices.Collect(maps.Values(c.items)) }
+// replaceInList follows a change of items. Either version may be nil.
+func (c *collection[O, T]) replaceInList(old, now *T) {
+	if old == nil {
+		c.list = append(c.list, now)
+	} else if at := slices.Index(c.list, old); now == nil {
+		c.list = slices.Delete(c.list, at, at+1)
+	} else {
+		c.list[at] = now
+	}
+}
 
 func nameOf(o metav1.Object) ingress.Name {
 	return ingress.Name{Namespace: o.GetNamespace(), Name: o.GetName()}
@@ -48,6 +60,9 @@ func (c *collection[O, T]) put(name ingress.Name, item *T) {
 		delete(c.items, name)
 	} else {
 		c.items[name] = item
+	}
+	if c.keepsList {
+		c.replaceInList(old, item)
 	}
 	c.changed(name, old, item)
 }
@@ -73,7 +88,7 @@ func (c *collection[O, T]) follow(s *session, name string, source apiclient.Sour
 	}
 	r := &listwatch.Reflector{
 		List: func(ctx context.Context, o metav1.ListOptions) (list runtime.Object, err error) {
-			if list, fresh, err = c.list(ctx, source, o); c.optional && apierrors.IsNotFound(err) {
+			if list, fresh, err = c.readAll(ctx, source, o); c.optional && apierrors.IsNotFound(err) {
 				replace()
 			}
 			return list, err
@@ -96,8 +111,8 @@ func (c *collection[O, T]) follow(s *session, name string, source apiclient.Sour
 	s.group.Go(name, func(ctx context.Context) { s.cfg.RunReflector(ctx, name, r) })
 }
 
-// list reads all pages. It returns the last one, for its revision.
-func (c *collection[O, T]) list(ctx context.Context, source apiclient.Source, o metav1.ListOptions) (runtime.Object, map[ingress.Name]*T, error) {
+// readAll reads all pages. It returns the last one, for its revision.
+func (c *collection[O, T]) readAll(ctx context.Context, source apiclient.Source, o metav1.ListOptions) (runtime.Object, map[ingress.Name]*T, error) {
 	items := map[ingress.Name]*T{}
 	for o.Limit = pageSize; ; {
 		page, err := source.List(ctx, o)

@@ -51,7 +51,8 @@ type session struct {
 	slicesOf        map[ingress.Name][]*ingress.Slice // by Service
 	secrets         map[ingress.Name]*secret
 
-	tracker ingress.Tracker
+	tracker   ingress.Tracker
+	endpoints ingress.EndpointTracker
 	// built is the latest result, and served the one in the proxy. They differ while Secrets are
 	// awaited, which began at waitingSince.
 	built, served                   *ingress.Result
@@ -86,6 +87,7 @@ func routeKind[T any, O interface {
 	metav1.Object
 }](s *session, strip func(O) (*metav1.TypeMeta, *metav1.ObjectMeta)) collection[O, T] {
 	return collection[O, T]{
+		keepsList: true,
 		reduce: func(o O) *T {
 			kind, m := strip(o)
 			*kind = metav1.TypeMeta{}
@@ -182,7 +184,10 @@ func (s *session) sliceChanged(_ ingress.Name, old, now *ingress.Slice) {
 		s.slicesOf[now.Service] = append(s.slicesOf[now.Service], now)
 	}
 	for _, slice := range []*ingress.Slice{old, now} {
-		s.endpointsChanged = s.endpointsChanged || slice != nil && s.served != nil && s.served.Services[slice.Service]
+		if slice != nil && s.served != nil && s.served.Services[slice.Service] {
+			s.endpoints.Changed(slice.Service)
+			s.endpointsChanged = true
+		}
 	}
 }
 
@@ -218,19 +223,19 @@ func (s *session) sync(ctx context.Context, now time.Time) (wait time.Duration) 
 	}
 	if s.endpointsChanged && s.served != nil {
 		s.endpointsChanged = false
-		s.cfg.Proxy.Set(s.served.Endpoints(func(service ingress.Name) []*ingress.Slice { return s.slicesOf[service] }))
+		s.cfg.Proxy.Set(s.endpoints.Update(s.served, func(service ingress.Name) []*ingress.Slice { return s.slicesOf[service] }))
 	}
 	return wait
 }
 
 func (s *session) input() *ingress.Input {
-	var routes []*gatewayv1.HTTPRoute
-	for _, route := range s.httpRoutes.items {
-		routes = append(routes, &route.HTTPRoute)
+	routes := make([]*gatewayv1.HTTPRoute, len(s.httpRoutes.list))
+	for i, route := range s.httpRoutes.list {
+		routes[i] = &route.HTTPRoute
 	}
 	return &ingress.Input{
-		IngressClasses: s.classes.values(), Ingresses: s.ingresses.values(), Records: s.records.values(),
-		GatewayClasses: s.gatewayClasses.values(), Gateways: s.gateways.values(), HTTPRoutes: routes, ReferenceGrants: s.referenceGrants.values(),
+		IngressClasses: s.classes.list, Ingresses: s.ingresses.list, Records: s.records.list,
+		GatewayClasses: s.gatewayClasses.list, Gateways: s.gateways.list, HTTPRoutes: routes, ReferenceGrants: s.referenceGrants.list,
 		Service: func(name ingress.Name) *corev1.Service { return s.services.items[name] },
 		KeyPair: s.keyPair, LastGood: s.lastGood, Now: s.cfg.Now(),
 		SessionIdleTimeout: func(route ingress.Name, rule int) gatewayv1.Duration {

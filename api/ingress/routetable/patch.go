@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"cmp"
 	"errors"
+	"iter"
 	"maps"
+	"reflect"
 	"slices"
 )
 
@@ -67,6 +69,9 @@ func (t *Table) hostsAt(listener int) []Host {
 
 // diffHosts merges two lists that are sorted by name. Another order only makes the patch larger.
 func diffHosts(old, now []Host) (runs []HostRun) {
+	if len(now) > 0 && sameMemory(old, now) {
+		return []HostRun{{Count: len(now)}}
+	}
 	at := 0
 	for i := range now {
 		h := &now[i]
@@ -92,18 +97,62 @@ func diffHosts(old, now []Host) (runs []HostRun) {
 	return runs
 }
 
+func sameMemory[T any](a, b []T) bool { return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0]) }
+
+// SameMap reports whether two values are one map. An immutable one then needs no comparison.
+func SameMap[K comparable, V any](a, b map[K]V) bool {
+	return reflect.ValueOf(a).UnsafePointer() == reflect.ValueOf(b).UnsafePointer()
+}
+
 func (h *Host) isSame(other *Host) bool {
-	flags := func(h *Host) [4]bool {
-		return [4]bool{h.SingleLabel, h.Fallthrough, h.RedirectFallthrough, h.Placeholder}
-	}
-	if h.Name != other.Name || flags(h) != flags(other) || h.Passthrough != other.Passthrough {
+	if h.Name != other.Name || h.SingleLabel != other.SingleLabel || h.Passthrough != other.Passthrough {
 		return false
 	}
-	sharesRules := len(h.Rules) == len(other.Rules) && (len(h.Rules) == 0 || &h.Rules[0] == &other.Rules[0])
-	return sharesRules && slices.Equal(h.Certificates, other.Certificates)
+	if h.Fallthrough != other.Fallthrough || h.RedirectFallthrough != other.RedirectFallthrough || h.Placeholder != other.Placeholder {
+		return false
+	}
+	return sameMemory(h.Rules, other.Rules) && slices.Equal(h.Certificates, other.Certificates)
+}
+
+// SameRoutes reports whether two tables have equal listeners and passwords. It reads no rules that they share.
+func SameRoutes(a, b *Table) bool {
+	return slices.EqualFunc(a.Listeners, b.Listeners, sameListener) && reflect.DeepEqual(a.Passwords, b.Passwords)
+}
+
+func sameListener(a, b Listener) bool {
+	if a.Address != b.Address || a.Port != b.Port || a.TLS != b.TLS || a.Optional != b.Optional {
+		return false
+	}
+	if len(a.Hosts) != len(b.Hosts) || sameMemory(a.Hosts, b.Hosts) {
+		return len(a.Hosts) == len(b.Hosts)
+	}
+	for i := range a.Hosts {
+		if x, y := &a.Hosts[i], &b.Hosts[i]; !x.isSame(y) && !reflect.DeepEqual(x, y) {
+			return false
+		}
+	}
+	return true
+}
+
+// DroppedHosts yields the hosts of an earlier listener that a patch from Diff does not keep.
+func (p *Patch) DroppedHosts(old *Table, listener int) iter.Seq[*Host] {
+	return func(yield func(*Host) bool) {
+		hosts, at := old.hostsAt(listener), 0
+		for _, run := range append(slices.Clip(p.Hosts[listener]), HostRun{From: len(hosts)}) {
+			for ; at < run.From; at++ {
+				if !yield(&hosts[at]) {
+					return
+				}
+			}
+			at += run.Count
+		}
+	}
 }
 
 func diffMaps[V any](old, now map[string]V, equal func(a, b V) bool) (p MapPatch[V]) {
+	if SameMap(old, now) {
+		return p
+	}
 	kept := 0
 	for key, value := range now {
 		before, existed := old[key]
@@ -147,7 +196,11 @@ func (p *Patch) Apply(old *Table) (*Table, error) {
 			}
 			pieces = append(pieces, known[run.From:run.From+run.Count], run.New)
 		}
-		t.Listeners[i].Hosts = slices.Concat(pieces...)
+		if len(runs) == 1 && len(runs[0].New) == 0 { // as for a change of endpoints
+			t.Listeners[i].Hosts = pieces[0]
+		} else {
+			t.Listeners[i].Hosts = slices.Concat(pieces...)
+		}
 	}
 	t.Certificates = p.Certificates.apply(old.Certificates)
 	t.Backends = p.Backends.apply(old.Backends)

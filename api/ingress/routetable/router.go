@@ -11,14 +11,28 @@ import (
 // A Router chooses the rule for each request to one listener. It is the only place where that
 // happens. It does no I/O, and is safe for concurrent use.
 type Router struct {
-	// The keys of the wildcards begin with their dot. The host for any name is exact[""].
-	exact, oneLabel, anyLabels map[string]*hostRules
-	invalid                    map[*Rule]error
+	// find returns nil for a host that the listener lacks.
+	find func(HostKey) *HostMatcher
 }
 
-type hostRules struct {
+// A HostKey identifies a Host of a listener.
+type HostKey struct {
+	// Name is that of the Host without its star, so that of a wildcard begins with a dot.
+	Name                  string
+	wildcard, singleLabel bool
+}
+
+// Key returns what a Router finds the host by.
+func (h *Host) Key() HostKey {
+	name, wildcard := strings.CutPrefix(h.Name, "*")
+	return HostKey{Name: name, wildcard: wildcard, singleLabel: wildcard && h.SingleLabel}
+}
+
+// A HostMatcher is a Host that is prepared for a Router. It is immutable.
+type HostMatcher struct {
 	host     *Host
 	matchers []matcher
+	invalid  map[*Rule]error
 }
 
 // A Request is what a Router needs to know of one.
@@ -38,59 +52,62 @@ type Request struct {
 type Choice struct {
 	// Rule gets the request. If it is nil, the response is 404.
 	Rule *Rule
+	// Host is the one that has Rule.
+	Host *Host
 	// Guards are rules of other routes. The request must pass their Access too.
 	Guards []*Rule
 	// HTTPSOnly is set if a guard or a more specific host requires HTTPS.
 	HTTPSOnly bool
 }
 
-// NewRouter prepares a listener. compile is regexp.Compile, or a cache in front of it.
-func NewRouter(l *Listener, compile func(string) (*regexp.Regexp, error)) *Router {
-	r := &Router{
-		exact:     make(map[string]*hostRules, len(l.Hosts)),
-		oneLabel:  map[string]*hostRules{},
-		anyLabels: map[string]*hostRules{},
-		invalid:   map[*Rule]error{},
-	}
-	for i := range l.Hosts {
-		host := &l.Hosts[i]
-		compiled := &hostRules{host: host}
-		for j := range host.Rules {
-			m, err := newMatcher(&host.Rules[j], compile)
-			if err != nil {
-				r.invalid[m.rule] = err
+// NewHostMatcher prepares a host. compile is regexp.Compile, or a cache in front of it.
+func NewHostMatcher(host *Host, compile func(string) (*regexp.Regexp, error)) *HostMatcher {
+	h := &HostMatcher{host: host}
+	for i := range host.Rules {
+		m, err := newMatcher(&host.Rules[i], compile)
+		if err != nil {
+			if h.invalid == nil {
+				h.invalid = map[*Rule]error{}
 			}
-			compiled.matchers = append(compiled.matchers, m)
+			h.invalid[m.rule] = err
 		}
-		switch name, wildcard := strings.CutPrefix(host.Name, "*"); {
-		case !wildcard:
-			r.exact[name] = compiled
-		case host.SingleLabel:
-			r.oneLabel[name] = compiled
-		default:
-			r.anyLabels[name] = compiled
-		}
+		h.matchers = append(h.matchers, m)
 	}
-	return r
+	return h
 }
 
 // Err returns why a rule's Match is invalid, or nil. Such a rule is chosen for whatever its valid
 // conditions select, and must not be served. To skip it could send those requests to a less protected route.
-func (r *Router) Err(rule *Rule) error { return r.invalid[rule] }
+func (h *HostMatcher) Err(rule *Rule) error { return h.invalid[rule] }
+
+// NewRouter prepares all hosts of a listener. compile is as for NewHostMatcher.
+func NewRouter(l *Listener, compile func(string) (*regexp.Regexp, error)) *Router {
+	hosts := make(map[HostKey]*HostMatcher, len(l.Hosts))
+	for i := range l.Hosts {
+		hosts[l.Hosts[i].Key()] = NewHostMatcher(&l.Hosts[i], compile)
+	}
+	return RouterOver(func(key HostKey) *HostMatcher { return hosts[key] })
+}
+
+// RouterOver returns a Router for a caller that keeps the prepared hosts from one table to the next.
+func RouterOver(find func(HostKey) *HostMatcher) *Router { return &Router{find} }
 
 // Hosts yields the hosts that match a name, the most specific first.
 func (r *Router) Hosts(name string) iter.Seq[*Host] {
 	return func(yield func(*Host) bool) {
-		r.visitHosts(name, func(h *hostRules) bool { return yield(h.host) })
+		r.visitHosts(name, func(h *HostMatcher) bool { return yield(h.host) })
 	}
 }
 
 // maxHostLength is that of a DNS name. Longer ones match no wildcard, which would cost a lookup per dot.
 const maxHostLength = 253
 
-func (r *Router) visitHosts(name string, visit func(*hostRules) (goOn bool)) {
-	offer := func(h *hostRules) bool { return h == nil || visit(h) }
-	if name != "" && !offer(r.exact[name]) {
+func (r *Router) visitHosts(name string, visit func(*HostMatcher) (goOn bool)) {
+	offer := func(key HostKey) bool {
+		h := r.find(key)
+		return h == nil || visit(h)
+	}
+	if name != "" && !offer(HostKey{Name: name}) {
 		return
 	}
 	first := true
@@ -98,24 +115,24 @@ func (r *Router) visitHosts(name string, visit func(*hostRules) (goOn bool)) {
 		if name[i] != '.' {
 			continue
 		}
-		if first && !offer(r.oneLabel[name[i:]]) {
+		if first && !offer(HostKey{Name: name[i:], wildcard: true, singleLabel: true}) {
 			return
 		}
-		if !offer(r.anyLabels[name[i:]]) {
+		if !offer(HostKey{Name: name[i:], wildcard: true}) {
 			return
 		}
 		first = false
 	}
-	offer(r.exact[""])
+	offer(HostKey{})
 }
 
 // Choose returns the first rule that matches, and the guards on the way to it.
 func (r *Router) Choose(request *Request) Choice {
 	var c Choice
-	r.visitHosts(request.Host, func(h *hostRules) bool {
+	r.visitHosts(request.Host, func(h *HostMatcher) bool {
 		for i := range h.matchers {
 			m := &h.matchers[i]
-			if how := m.match(request); how != noMatch && c.consider(m.rule, how) {
+			if how := m.match(request); how != noMatch && c.consider(h.host, m.rule, how) {
 				return false
 			}
 		}
@@ -132,17 +149,17 @@ func (r *Router) Choose(request *Request) Choice {
 }
 
 // consider adds a rule that matches, and reports whether the choice is complete.
-func (c *Choice) consider(rule *Rule, how matchResult) bool {
+func (c *Choice) consider(host *Host, rule *Rule, how matchResult) bool {
 	understood := rule.Level > 0 && rule.Level <= RuleLevel
 	switch {
 	case rule.Response != nil && !understood:
-		c.Rule = rule
+		c.Rule, c.Host = rule, host
 		return true
 	case rule.GuardOnly:
 		c.addGuard(rule)
 		return false
 	case c.Rule == nil:
-		c.Rule = rule
+		c.Rule, c.Host = rule, host
 	default: // a partial match has taken this rule's request
 		c.addGuard(rule)
 	}
