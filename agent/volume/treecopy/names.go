@@ -14,6 +14,8 @@ const (
 	maxNamesMemory = 2 << 20
 	// nameOverhead is what a name takes of that, besides its bytes.
 	nameOverhead = 32
+	// namesPerBatch is how many names are visited together.
+	namesPerBatch = 128
 )
 
 // sortedNames has the names of one directory. A large one gets an external merge sort.
@@ -80,13 +82,21 @@ func (s *sortedNames) addRun(space *scratchSpace) error {
 	return err
 }
 
-// each visits each name once, although a directory that changes can list one twice.
-func (s *sortedNames) each(visit func(name string) error) error {
-	for _, name := range slices.Compact(s.held) {
-		if err := visit(name); err != nil {
+// eachBatch visits each name once, although a directory that changes can list one twice.
+func (s *sortedNames) eachBatch(visit func(names []string) error) error {
+	if s.runs != nil {
+		return s.mergeRuns(visit)
+	}
+	for batch := range slices.Chunk(slices.Compact(s.held), namesPerBatch) {
+		if err := visit(batch); err != nil {
 			return err
 		}
 	}
+	return nil
+}
+
+func (s *sortedNames) mergeRuns(visit func(names []string) error) error {
+	var batch []string
 	var queue []*cursor // by their next names, the smallest last
 	enqueue := func(run *cursor) {
 		i, _ := slices.BinarySearchFunc(queue, run, func(a, b *cursor) int { return strings.Compare(b.name, a.name) })
@@ -102,10 +112,14 @@ func (s *sortedNames) each(visit func(name string) error) error {
 	for previous := ""; len(queue) > 0; {
 		run := queue[len(queue)-1]
 		queue = queue[:len(queue)-1]
-		if run.name != previous {
-			if err := visit(run.name); err != nil {
+		if len(batch) == namesPerBatch {
+			if err := visit(batch); err != nil {
 				return err
 			}
+			batch = batch[:0]
+		}
+		if run.name != previous {
+			batch = append(batch, run.name)
 		}
 		previous = run.name
 		if err := run.advance(); err != nil {
@@ -115,5 +129,5 @@ func (s *sortedNames) each(visit func(name string) error) error {
 			enqueue(run)
 		}
 	}
-	return nil
+	return visit(batch)
 }

@@ -189,15 +189,15 @@ func (p *pass) explain(err error, name string) error {
 	return pathError{fmt.Errorf("%.200q: %w", name, err)}
 }
 
-// statEntry is the first step of each visit.
-func statEntry(ctx context.Context, dir int, name string, pathLength int, st *unix.Stat_t) error {
+// mayVisit is the first step of each visit.
+func mayVisit(ctx context.Context, pathLength int) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
 	if pathLength > maxPath {
 		return fmt.Errorf("%w: a path is longer than %d bytes", ErrTooLarge, maxPath)
 	}
-	return unix.Fstatat(dir, name, st, unix.AT_SYMLINK_NOFOLLOW)
+	return nil
 }
 
 // matches reports whether st shows no change. That is a proof only if the inode is settled.
@@ -206,8 +206,11 @@ func (n *inode) matches(st *unix.Stat_t) bool {
 }
 
 func (p *pass) update(ctx context.Context, s *source, dir int, e *entry, name string) error {
+	if err := mayVisit(ctx, len(name)); err != nil {
+		return err
+	}
 	var st unix.Stat_t
-	if err := statEntry(ctx, dir, e.name, len(name), &st); err != nil {
+	if err := unix.Fstatat(dir, e.name, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil {
 		return err
 	}
 	id := inodeID{st.Dev, st.Ino}

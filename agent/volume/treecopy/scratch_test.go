@@ -65,8 +65,8 @@ func TestNamesOfALargeDirectoryAreSorted(t *testing.T) {
 	must(t, err)
 	defer names.close()
 	var got []string
-	must(t, names.each(func(name string) error {
-		got = append(got, name)
+	must(t, names.eachBatch(func(batch []string) error {
+		got = append(got, batch...)
 		return nil
 	}))
 	if !slices.Equal(got, want) || len(names.starts) < 2 {

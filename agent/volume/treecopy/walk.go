@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"sync"
+	"sync/atomic"
 
 	"golang.org/x/sys/unix"
 )
@@ -48,7 +50,7 @@ func (w *walker) run(ctx context.Context, previous *listing) (err error) {
 		return err
 	}
 	w.path = []byte("/")
-	if err := w.visit(ctx, int(w.source.root.Fd()), ".", 0); err != nil {
+	if err := w.visit(ctx, int(w.source.root.Fd()), ".", 0, nil); err != nil {
 		return err
 	}
 	if w.listing.files == 0 {
@@ -77,9 +79,9 @@ func (s *source) checkPath() error {
 	return nil
 }
 
-// visit lists a name in the open directory dir, unless the file has gone.
-func (w *walker) visit(ctx context.Context, dir int, name string, depth int64) error {
-	err := w.add(ctx, dir, name, depth)
+// visit lists a name in the open directory dir, unless the file has gone. st is its status, or nil if that is not known yet.
+func (w *walker) visit(ctx context.Context, dir int, name string, depth int64, st *unix.Stat_t) error {
+	err := w.add(ctx, dir, name, depth, st)
 	if _, named := errors.AsType[pathError](err); named || err == nil || ctx.Err() != nil {
 		return err
 	}
@@ -87,9 +89,14 @@ func (w *walker) visit(ctx context.Context, dir int, name string, depth int64) e
 }
 
 // add writes the row of a file only after all that can find the file gone, because a row cannot be taken back.
-func (w *walker) add(ctx context.Context, dir int, name string, depth int64) error {
+func (w *walker) add(ctx context.Context, dir int, name string, depth int64, known *unix.Stat_t) error {
+	if err := mayVisit(ctx, len(w.path)); err != nil {
+		return err
+	}
 	var st unix.Stat_t
-	if err := statEntry(ctx, dir, name, len(w.path), &st); err != nil {
+	if known != nil {
+		st = *known
+	} else if err := unix.Fstatat(dir, name, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil {
 		return err
 	}
 	r := row{depth: depth, name: name}
@@ -178,17 +185,48 @@ func (w *walker) addDirectory(ctx context.Context, parent int, r *row, st *unix.
 	if err := w.addRow(r, st); err != nil {
 		return err
 	}
-	length, depth := len(w.path), r.depth+1
 	w.heldNames += names.memory
-	err = names.each(func(name string) error {
+	err = names.eachBatch(func(batch []string) error { return w.visitBatch(ctx, fd, batch, r.depth+1) })
+	w.heldNames -= names.memory
+	return err
+}
+
+func (w *walker) visitBatch(ctx context.Context, dir int, names []string, depth int64) error {
+	known := make([]*unix.Stat_t, len(names))
+	if w.pass.last() {
+		statInParallel(dir, names, known)
+	}
+	length := len(w.path)
+	for i, name := range names {
 		if depth > 1 {
 			w.path = append(w.path, '/')
 		}
 		w.path = append(w.path, name...)
-		err := w.visit(ctx, fd, name, depth)
+		err := w.visit(ctx, dir, name, depth, known[i])
 		w.path = w.path[:length]
-		return err
-	})
-	w.heldNames -= names.memory
-	return err
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// statInParallel shortens the pause, most of which is these calls. It leaves out a name that fails, whose visit reports that.
+func statInParallel(dir int, names []string, known []*unix.Stat_t) {
+	const minShare = 16 // fewer are not worth a goroutine
+	all := make([]unix.Stat_t, len(names))
+	var next atomic.Int64
+	work := func() {
+		for i := next.Add(1) - 1; i < int64(len(names)); i = next.Add(1) - 1 {
+			if unix.Fstatat(dir, names[i], &all[i], unix.AT_SYMLINK_NOFOLLOW) == nil {
+				known[i] = &all[i]
+			}
+		}
+	}
+	var helpers sync.WaitGroup
+	for range min(readers(), len(names)/minShare) - 1 {
+		helpers.Go(work)
+	}
+	work()
+	helpers.Wait()
 }
