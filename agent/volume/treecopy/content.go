@@ -73,8 +73,7 @@ func (p *pass) copyFile(ctx context.Context, dir int, e *entry, st *unix.Stat_t,
 	if err != nil {
 		return err
 	}
-	from := os.NewFile(uintptr(fd), e.name)
-	defer from.Close() // read-only
+	defer unix.Close(fd) // read-only
 	if flush {
 		if err := unix.SyncFileRange(fd, 0, 0, unix.SYNC_FILE_RANGE_WRITE_AND_WAIT); err != nil {
 			return err
@@ -113,7 +112,7 @@ func (p *pass) copyFile(ctx context.Context, dir int, e *entry, st *unix.Stat_t,
 		hashes = blockHashes{}
 	}
 	n.hashes = nil // after an error they do not describe the object
-	if err := p.copyBlocks(ctx, from, to, st.Size, hashes, fresh && placement == inBoth); err != nil {
+	if err := p.copyBlocks(ctx, descriptor(fd), to, st.Size, hashes, fresh && placement == inBoth); err != nil {
 		return err
 	}
 	if st.Size > p.blockSize*blocksPerChunk/4 || placement == inBoth {
@@ -141,7 +140,7 @@ func (p *pass) openObject(n *inode) (*os.File, error) {
 
 // copyBlocks writes the blocks of from that differ from hashes, and updates those.
 // With hashOnly, it leaves all chunks in the source.
-func (p *pass) copyBlocks(ctx context.Context, from, to *os.File, size int64, hashes blockHashes, hashOnly bool) error {
+func (p *pass) copyBlocks(ctx context.Context, from descriptor, to *os.File, size int64, hashes blockHashes, hashOnly bool) error {
 	chunkSize := p.blockSize * blocksPerChunk
 	if err := to.Truncate(size); err != nil {
 		return err
@@ -190,7 +189,7 @@ func (p *pass) copyBlocks(ctx context.Context, from, to *os.File, size int64, ha
 }
 
 // eachChunkWithData reports the chunks of a file that are not entirely holes, in order.
-func eachChunkWithData(ctx context.Context, file *os.File, size, chunkSize int64, found func(index int64)) error {
+func eachChunkWithData(ctx context.Context, file io.Seeker, size, chunkSize int64, found func(index int64)) error {
 	for offset := int64(0); offset < size && ctx.Err() == nil; {
 		start, err := file.Seek(offset, unix.SEEK_DATA)
 		end := start
@@ -212,7 +211,7 @@ func eachChunkWithData(ctx context.Context, file *os.File, size, chunkSize int64
 }
 
 // copyChunk reads a chunk into data, and writes each run of changed blocks.
-func (p *pass) copyChunk(from, to *os.File, offset int64, data []byte, c *chunk, hashOnly bool) (int, error) {
+func (p *pass) copyChunk(from descriptor, to *os.File, offset int64, data []byte, c *chunk, hashOnly bool) (int, error) {
 	n, err := from.ReadAt(data, offset)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return 0, err

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 	"math"
-	"os"
 	"slices"
 
 	"github.com/zeebo/xxh3"
@@ -264,17 +263,14 @@ func (l *lister) each(from *listing, report func(*listed) error) error {
 }
 
 // open opens a regular file of the listing for reading, if its path still leads to it.
-func (s *source) open(path string, n *inode) (*os.File, error) {
+func (s *source) open(path string, n *inode) (descriptor, error) {
 	st := unix.Stat_t{Dev: n.id.device, Ino: n.id.number, Mode: n.mode}
 	fd, err := openRegular(int(s.root.Fd()), path, &st)
-	if err != nil {
-		return nil, err
-	}
-	return os.NewFile(uintptr(fd), path), nil
+	return descriptor(fd), err
 }
 
 // chunksWithData returns the indexes of the chunks that may have data.
-func (l *lister) chunksWithData(ctx context.Context, file *os.File, size int64) (indexes []int64, err error) {
+func (l *lister) chunksWithData(ctx context.Context, file descriptor, size int64) (indexes []int64, err error) {
 	if size > 0 && size <= l.blockSize { // reading it costs less than asking
 		return []int64{0}, nil
 	}
@@ -283,7 +279,7 @@ func (l *lister) chunksWithData(ctx context.Context, file *os.File, size int64) 
 }
 
 // readChunk returns a chunk of a file of that size, and its hashes. The data is valid until the next call.
-func (l *lister) readChunk(file *os.File, size, index int64) (data []byte, hashes []uint64, err error) {
+func (l *lister) readChunk(file io.ReaderAt, size, index int64) (data []byte, hashes []uint64, err error) {
 	offset := index * l.chunkSize()
 	data = l.chunk[:min(l.chunkSize(), size-offset)]
 	n, err := file.ReadAt(data, offset)

@@ -210,8 +210,8 @@ func (r *receiver) sendHashes(ctx context.Context, s *source, item *listed) erro
 	if err != nil {
 		return err
 	}
-	defer file.Close() // read-only
-	if err := unix.Fadvise(int(file.Fd()), 0, 0, unix.FADV_DONTNEED); err != nil {
+	defer file.close()
+	if err := unix.Fadvise(int(file), 0, 0, unix.FADV_DONTNEED); err != nil {
 		return err
 	}
 	indexes, err := r.chunksWithData(ctx, file, item.size)

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 
 	"golang.org/x/sys/unix"
 )
@@ -239,7 +238,7 @@ func (u *update) sendFile(ctx context.Context, item *listed, r *replica, isNew b
 		}
 		return u.keepContent(item, r, version{})
 	}
-	defer file.Close() // read-only
+	defer file.close()
 	if err := u.sendContent(ctx, file, item, r); err != nil {
 		return fmt.Errorf("%.200q: %w", path, err)
 	}
@@ -263,10 +262,10 @@ func (u *update) keepContent(item *listed, r *replica, of version) error {
 }
 
 // sendContent reads each chunk that has data in the file or in the replica. The latter may have become a hole.
-func (u *update) sendContent(ctx context.Context, file *os.File, item *listed, r *replica) error {
+func (u *update) sendContent(ctx context.Context, file descriptor, item *listed, r *replica) error {
 	var of version
 	if item.inode.settled { // later stores to its mapped pages must set the ctime
-		if err := unix.SyncFileRange(int(file.Fd()), 0, 0, unix.SYNC_FILE_RANGE_WRITE_AND_WAIT); err != nil {
+		if err := unix.SyncFileRange(int(file), 0, 0, unix.SYNC_FILE_RANGE_WRITE_AND_WAIT); err != nil {
 			return err
 		}
 		of = item.inode.version()
@@ -305,7 +304,7 @@ func (u *update) sendContent(ctx context.Context, file *os.File, item *listed, r
 }
 
 // sendChunk sends the blocks whose hashes differ from before, and returns the new hashes.
-func (u *update) sendChunk(file *os.File, r *replica, index int64, before []uint64) ([]uint64, error) {
+func (u *update) sendChunk(file descriptor, r *replica, index int64, before []uint64) ([]uint64, error) {
 	data, hashes, err := u.readChunk(file, r.size, index)
 	if err != nil {
 		return nil, err

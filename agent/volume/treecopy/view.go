@@ -105,8 +105,8 @@ func (v *View) readSource(n node, data []byte, offset int64) (ctime unix.Timespe
 	if err != nil {
 		return ctime, err
 	}
-	defer file.Close() // read-only
-	fd := int(file.Fd())
+	defer file.close()
+	fd := int(file)
 	_, err = file.ReadAt(data, offset)
 	if errors.Is(err, io.EOF) {
 		return ctime, ErrStale
