@@ -23,14 +23,24 @@ func manualPages(t *testing.T) (pages []string) {
 	return pages
 }
 
-// A test in scripts/tests/lifecycle runs the commands of the tutorial and of each how-to page.
+// A test in scripts/tests/lifecycle runs the commands of the tutorial and of each how-to page:
+// either the whole page, or each of its sections that has commands.
 func TestHowToPagesAreRun(t *testing.T) {
 	tests := whatTestsRun(t)
 	for _, page := range manualPages(t) {
-		call := `.follow("` + page + `"`
-		isFollowed := strings.Contains(tests, call) || strings.Contains(tests, `.follow("`+page+"#")
-		if (page == "tutorial.md" || strings.HasPrefix(page, "how-to/")) && !isFollowed {
-			t.Errorf("no test runs %s: call s%s) in scripts/tests/lifecycle", page, call)
+		mustRun := page == "tutorial.md" || strings.HasPrefix(page, "how-to/")
+		if !mustRun || strings.Contains(tests, `.follow("`+page+`"`) {
+			continue
+		}
+		if !strings.Contains(tests, `.follow("`+page+"#") {
+			t.Errorf("no test runs %s: call s.follow(%[1]q) in scripts/tests/lifecycle", page)
+			continue
+		}
+		for section := range strings.SplitSeq(manualPage(t, page), "\n## ") {
+			heading, text, _ := strings.Cut(section, "\n")
+			if strings.Contains(text, "```") && !strings.Contains(tests, "#"+heading+`"`) {
+				t.Errorf("no test runs the section %q of %s: call s.follow(%q)", heading, page, page+"#"+heading)
+			}
 		}
 	}
 }

@@ -128,7 +128,8 @@ sheepctl wait pod --all --for=condition=Ready --timeout=3m`)
 	laptop.fails(visit + " --max-time 2")
 	untouched := bucket.store.unchanged(bucket.curl("") + " | grep -oE '<(Key|ETag|LastModified)>[^<]*'")
 
-	s.follow("how-to/restore-from-the-bucket.md", replace("https://s3.example.com", bucket.endpoint), before("confirm-restore", func() {
+	toBucket := replace("https://s3.example.com", bucket.endpoint)
+	s.follow("how-to/restore-a-cluster.md#Restore after losing every machine", toBucket, before("confirm-restore", func() {
 		laptop.ok(visit, "shop-")
 		marked()
 		rows = laptop.countRows(rows)

@@ -61,7 +61,7 @@ func TestMoveToAnotherSubnet(t *testing.T) {
 			s.hosts["a"].await("sheepctl --context a get --raw /api/v1/nodes/" + name + "/proxy/healthz")
 		}
 	})
-	s.follow("how-to/move-to-another-subnet.md", ownServers, replace("a,b,c", "a,b,c,d"))
+	s.follow("how-to/change-addresses.md#Move to another subnet", ownServers, replace("a,b,c", "a,b,c,d"))
 	laptop.ok("sheepctl "+currentServer, "https://10.77.0.50:9876")
 	laptop.ok("sheepctl logs web")
 	for _, check := range kept {

@@ -64,7 +64,7 @@ func TestRemoveReplaceRestore(t *testing.T) {
 	laptop.fails(restore+"passphrase cut.backup a,b,e --yes", "cut.backup")
 	laptop.fails(restore+"passphrase cluster.backup a,b --yes", "the old server e", "still runs", "No machine was changed")
 	running()
-	s.follow("how-to/restore-a-cluster.md", before("confirm-restore", func() {
+	s.follow("how-to/restore-a-cluster.md#Restore a backup", before("confirm-restore", func() {
 		pod()
 		laptop.ok("sheepctl doctor || true", "pending", "confirm-restore")
 		laptop.fails("sheepctl doctor | grep 'too old resource version'")

@@ -47,7 +47,7 @@ func TestTutorialAndRoutineTasks(t *testing.T) {
 	s.follow("how-to/release-a-dead-node.md")
 
 	c.addAddress("10.99.0.53")
-	s.follow("how-to/change-a-server-address.md")
+	s.follow("how-to/change-addresses.md#Move one server")
 
 	must(t, b.Unplug())
 	must(t, c.Unplug())
@@ -65,7 +65,7 @@ func TestInstallAndUpgradeOverSSH(t *testing.T) {
 	s.laptop.ok("rm /usr/bin/sheepctl; cp /builds/candidate/*.tar.gz .")
 	s.follow("how-to/install-over-ssh.md")
 	s.laptop.ok("rm *.tar.gz; cp /builds/dist/*.tar.gz .; echo 'a long enough passphrase' >upgrade.pass")
-	s.follow("how-to/upgrade.md")
+	s.follow("how-to/upgrade.md#Over SSH")
 	s.laptop.ok("new/bin/sheepctl --server https://10.99.0.50:9876 cluster status", "v9.0.0+", "v9.0.0+", "v9.0.0+")
 }
 
@@ -80,6 +80,6 @@ func TestInstallAndUpgradeWithoutSSH(t *testing.T) {
 	s.follow("how-to/install-without-ssh.md", hook{"PASTED-COMMAND", func(string) string { return a.ok("sheepctl cluster join-command both") }})
 	a.ok("echo 'a long enough passphrase' >upgrade.pass")
 	b.ok("rm *.deb; ln -s /builds/dist/*.deb .")
-	s.follow("how-to/upgrade-without-ssh.md")
+	s.follow("how-to/upgrade.md#Without SSH")
 	a.await("sheepctl cluster status | grep '^b .*v9.0.0+' && sheepctl get node b -o wide | grep -F shepherd://9.0.0+")
 }

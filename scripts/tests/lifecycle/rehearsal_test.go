@@ -43,7 +43,8 @@ EOF`, bucket.store.IP))
 	sameBucket := bucket.store.unchanged(bucket.curl("") + " | grep -oE '<(Key|ETag|LastModified)>[^<]*'")
 
 	const inRehearsal = "sheepctl --kubeconfig rehearsal.kubeconfig "
-	s.follow("how-to/rehearse-a-restore.md", replace("https://s3.example.com", bucket.endpoint), before("disable --now", func() {
+	toBucket := replace("https://s3.example.com", bucket.endpoint)
+	s.follow("how-to/restore-a-cluster.md#Rehearse a restore", toBucket, before("disable --now", func() {
 		spare.ok(inVolume+"cat file", "saved")
 		const pid = `$(for p in $(pgrep -x web); do if [ -f /proc/$p/root/data/file ]; then echo $p; fi; done)`
 		const fromPod = "/root/nsenter -n -t " + pid + " curl -sS --max-time 30 -o /dev/null "
