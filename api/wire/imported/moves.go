@@ -5,6 +5,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/shepherd-project/shepherd/api/base/words"
 )
 
 // Move is a tag that has got another digest.
@@ -69,8 +71,5 @@ func InUse(image string, users []string) error {
 func Some(names []string) string {
 	const most = 3
 	names = slices.Compact(slices.Sorted(slices.Values(names)))
-	if len(names) > most {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
-	}
-	return strings.Join(names, ", ")
+	return words.Some(names, most)
 }

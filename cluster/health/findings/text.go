@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/shepherd-project/shepherd/api/base/input"
+	"github.com/shepherd-project/shepherd/api/base/words"
 )
 
 // rawErrors begin the errors of Go's network packages.
@@ -49,10 +50,7 @@ func headline(message string) (head, detail string) {
 // some lists the first few names.
 func some(names []string) string {
 	const most = 5
-	if len(names) > most {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
-	}
-	return strings.Join(names, ", ")
+	return words.Some(names, most)
 }
 
 // few joins the first few clauses.

@@ -4,11 +4,11 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/base/backoff"
+	"github.com/shepherd-project/shepherd/api/base/words"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -62,10 +62,7 @@ func silentWarning(nodes []string) string {
 
 func named(nodes []string) string {
 	slices.Sort(nodes)
-	if len(nodes) > maxNamed {
-		return fmt.Sprintf("%s and %d more", strings.Join(nodes[:maxNamed], ", "), len(nodes)-maxNamed)
-	}
-	return strings.Join(nodes, ", ")
+	return words.Some(nodes, maxNamed)
 }
 
 // survey sorts the nodes that have no record of a server that stays. A server that is down is of no use to them.

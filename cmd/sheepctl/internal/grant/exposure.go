@@ -3,12 +3,12 @@ package grant
 import (
 	"context"
 	"fmt"
-	"strings"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	podsecurity "k8s.io/pod-security-admission/api"
 
+	"github.com/shepherd-project/shepherd/api/base/words"
 	"github.com/shepherd-project/shepherd/api/wire/access"
 )
 
@@ -170,8 +170,5 @@ func (a *auditor) throughAccounts(own bindings, namespace string) []Exposure {
 
 func firstFew(names []string) string {
 	const most = 5
-	if len(names) > most {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
-	}
-	return strings.Join(names, ", ")
+	return words.Some(names, most)
 }

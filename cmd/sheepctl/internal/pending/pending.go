@@ -10,6 +10,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/shepherd-project/shepherd/api/base/words"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/consensus"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -107,8 +108,6 @@ func matching(nodes []corev1.Node, match func(corev1.Node) bool) string {
 		return ""
 	case len(names) == 1:
 		return "node " + names[0]
-	case len(names) > most:
-		return fmt.Sprintf("nodes %s and %d more", strings.Join(names[:most], ", "), len(names)-most)
 	}
-	return "nodes " + strings.Join(names, ", ")
+	return "nodes " + words.Some(names, most)
 }

@@ -11,6 +11,8 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/base/words"
 )
 
 const nodesTimeout = 3 * time.Second
@@ -83,11 +85,7 @@ func (n *Nodes) String() string {
 	const most = 5
 	var others []string
 	for status, names := range n.Others {
-		text := "; " + status + ": " + strings.Join(names[:min(len(names), most)], ", ")
-		if len(names) > most {
-			text += fmt.Sprintf(" and %d more", len(names)-most)
-		}
-		others = append(others, text)
+		others = append(others, "; "+status+": "+words.Some(names, most))
 	}
 	slices.Sort(others)
 	return fmt.Sprintf("%d of %d Ready%s", n.Ready, n.Total, strings.Join(others, ""))

@@ -12,6 +12,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/duration"
 
+	"github.com/shepherd-project/shepherd/api/base/words"
 	"github.com/shepherd-project/shepherd/api/wire/access"
 	"github.com/shepherd-project/shepherd/cluster/health/findings"
 	"github.com/shepherd-project/shepherd/cluster/health/history"
@@ -169,11 +170,7 @@ func describeAffected(subjects []string) string {
 	if len(subjects) == 0 {
 		return ""
 	}
-	text := "; affected " + strings.Join(subjects[:min(len(subjects), maxAffected)], ", ")
-	if more := len(subjects) - maxAffected; more > 0 {
-		text += fmt.Sprintf(" and %d more", more)
-	}
-	return text
+	return "; affected " + words.Some(subjects, maxAffected)
 }
 
 func describe(e history.Event, subjects map[string]string) string {

@@ -1,9 +1,6 @@
 package dialogue
 
-import (
-	"fmt"
-	"strings"
-)
+import "github.com/shepherd-project/shepherd/api/base/words"
 
 // About gives the warning unless there are no names. They are its first argument.
 func About(names []string, warn func(string, ...any), text string, args ...any) {
@@ -15,10 +12,7 @@ func About(names []string, warn func(string, ...any), text string, args ...any) 
 // Some lists the first few names.
 func Some(names []string) string {
 	const most = 8
-	if len(names) > most {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
-	}
-	return strings.Join(names, ", ")
+	return words.Some(names, most)
 }
 
 // Collect returns the names of the items that count.
