@@ -27,3 +27,17 @@ type AgentLinks struct {
 	// Unsettled are those whose connection has just begun or ended, or is not due yet.
 	Unsettled []string `json:"unsettled,omitempty"`
 }
+
+// Server is one server as agents and clients need to know it.
+type Server struct {
+	ID      string `json:"id"`
+	Name    string `json:"name"`
+	Address string `json:"address"` // host:port of its one TLS port
+}
+
+// ServerList is the answer on PathServers.
+type ServerList struct {
+	Servers []Server `json:"servers"`
+	// VIP is the HOST:PORT that all servers share, if they have one. Only agents are told.
+	VIP string `json:"vip,omitempty"`
+}
