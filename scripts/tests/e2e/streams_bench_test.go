@@ -311,7 +311,7 @@ func BenchmarkFollow(b *testing.B) {
 }
 
 // BenchmarkTop reports the time of `top nodes` while one of two agents is killed or frozen, and while both run.
-// The autoscaler asks the agents in the same way. It also times `doctor` and `postmortem` beside the killed agent.
+// The autoscaler asks the agents in the same way. It also times `doctor` and `postmortem`, except beside the frozen agent.
 func BenchmarkTop(b *testing.B) {
 	c := newCluster(b, 2, configWithGrace(10*time.Minute)) // the node stays Ready
 	p, agent := c.sheepctl(b), c.workers[1].Daemon
@@ -333,20 +333,25 @@ func BenchmarkTop(b *testing.B) {
 			b.Fatalf("with a %s agent:\n%s", state, out)
 		}
 	}
+	// The lab has no upstream DNS server, for which doctor waits in both states.
+	gather := func(state string) {
+		for _, command := range []string{"doctor", "postmortem"} {
+			var out string
+			took[state+"-"+command] += timeOf(func() { out, _ = p.try(b, "", command) }) // a finding or no pod is a failure
+			if state == "killed" && !strings.Contains(out, c.workers[1].Name) {
+				b.Fatalf("%s does not name the node without an agent:\n%s", command, out)
+			}
+		}
+	}
 	for b.Loop() {
 		awaitBoth()
 		top("running", 0)
+		gather("running")
 		noError(b, agent.Signal(syscall.SIGSTOP))
 		top("frozen", 1)
 		noError(b, agent.Kill())
 		top("killed", 1)
-		for _, command := range []string{"doctor", "postmortem"} {
-			var out string
-			took["killed-"+command] += timeOf(func() { out, _ = p.try(b, "", command) }) // each fails for the node
-			if !strings.Contains(out, c.workers[1].Name) {
-				b.Fatalf("%s does not name the node without an agent:\n%s", command, out)
-			}
-		}
+		gather("killed")
 		noError(b, agent.Start())
 	}
 	for state, sum := range took {
