@@ -52,7 +52,8 @@ func TestStandbyExpectsTheVIPOfASilentOwner(t *testing.T) {
 	var nodes []*corev1.Node
 	others := map[netip.Addr]string{}
 	for i := range 100 {
-		node := &corev1.Node{Status: corev1.NodeStatus{Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}}}
+		node := &corev1.Node{}
+		node.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}
 		node.Name = fmt.Sprint("n", i)
 		if nodes = append(nodes, node); i > 0 {
 			others[netip.AddrFrom4([4]byte{192, 0, 2, byte(i)})] = node.Name
@@ -60,7 +61,9 @@ func TestStandbyExpectsTheVIPOfASilentOwner(t *testing.T) {
 	}
 	subjects := wire.NewObserverRing(nodes).Subjects("n0")
 	owner := nodes[slices.IndexFunc(nodes, func(n *corev1.Node) bool { return n.Name != "n0" && !slices.Contains(subjects, n.Name) })].Name
-	vips, err := NewVIPs(VIPConfig{NodeName: "n0", Keeper: address.Config{Dir: t.TempDir()}, Unacknowledged: func() time.Duration { return 0 }})
+	vips, err := NewVIPs(VIPConfig{
+		NodeName: "n0", Keeper: address.Config{Dir: t.TempDir()}, Unacknowledged: func() time.Duration { return 0 },
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

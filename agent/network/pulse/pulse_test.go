@@ -141,7 +141,10 @@ func TestNoAlarmOnABadNetwork(t *testing.T) {
 	for _, c := range []struct {
 		loss float64
 		rtt  time.Duration
-	}{{0.05, 0}, {0.1, 0}, {0, 150 * time.Millisecond}, {0, 80 * time.Millisecond}, {0.05, 80 * time.Millisecond}, {0.1, 300 * time.Millisecond}} {
+	}{
+		{0.05, 0}, {0.1, 0}, {0, 80 * time.Millisecond}, {0, 150 * time.Millisecond},
+		{0.05, 80 * time.Millisecond}, {0.1, 300 * time.Millisecond},
+	} {
 		s := newNetwork(10)
 		s.loss, s.rtt = c.loss, c.rtt
 		s.run(20 * time.Minute)
