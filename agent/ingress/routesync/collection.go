@@ -112,7 +112,9 @@ func (c *collection[O, T]) follow(s *session, name string, source apiclient.Sour
 }
 
 // readAll reads all pages. It returns the last one, for its revision.
-func (c *collection[O, T]) readAll(ctx context.Context, source apiclient.Source, o metav1.ListOptions) (runtime.Object, map[ingress.Name]*T, error) {
+func (c *collection[O, T]) readAll(
+	ctx context.Context, source apiclient.Source, o metav1.ListOptions,
+) (runtime.Object, map[ingress.Name]*T, error) {
 	items := map[ingress.Name]*T{}
 	for o.Limit = pageSize; ; {
 		page, err := source.List(ctx, o)
