@@ -2,11 +2,15 @@ package treecopy
 
 import (
 	"encoding/binary"
+	"errors"
 	"slices"
 )
 
 // endDepth is the depth of a cursor that has passed the last row.
 const endDepth = -1
+
+// errDamagedList is returned for a row that was not written so, as after a failed writeback.
+var errDamagedList = errors.New("the temporary list of files is damaged: check the disk of the node's local volumes")
 
 // cursor reads the rows of a scratch file. A row has a depth, a name and further fields.
 //
@@ -52,6 +56,9 @@ func (c *cursor) advance() error {
 	}
 	c.next += int64(len(header))
 	length := int(binary.LittleEndian.Uint32(header[:]))
+	if int64(length) > c.file.size-c.next {
+		return errDamagedList
+	}
 	c.buffer = slices.Grow(c.buffer[:0], length)[:length]
 	if err := c.file.readAt(c.buffer, c.next); err != nil {
 		return err
@@ -60,6 +67,9 @@ func (c *cursor) advance() error {
 	c.rest = frame{data: c.buffer}
 	c.depth = c.rest.size()
 	c.name = c.rest.text()
+	if c.rest.bad {
+		return errDamagedList
+	}
 	return nil
 }
 

@@ -96,33 +96,60 @@ type row struct {
 	inode inode
 	// candidate numbers the inodes that may have several names. It is 0 for the others.
 	candidate int64
-	// again says that the inode has had an earlier name.
+	// again says that the inode has had an earlier name. Its row is at the offset first, and alone stores the
+	// inode, whose extended attributes may be large.
 	again bool
+	first int64
 }
 
 // add returns the offset of the row.
 func (l *listing) add(r *row) (int64, error) {
-	n := &r.inode
+	f := l.buffer[:0].size(r.candidate).flag(r.again)
 	if r.again {
 		if err := l.links.set(r.candidate, 1); err != nil {
 			return 0, err
 		}
-	} else {
-		l.files++
-		if n.is(unix.S_IFREG) {
-			l.bytes += n.size
-		}
+		l.buffer = f.size(r.first)
+		return l.rows.addRow(r.depth, r.name, l.buffer)
 	}
-	f := l.buffer[:0].size(r.candidate).flag(r.again).attributes(n).time(n.atime).version(n.version())
+	n := &r.inode
+	l.files++
+	if n.is(unix.S_IFREG) {
+		l.bytes += n.size
+	}
+	f = f.attributes(n).time(n.atime).version(n.version())
 	l.buffer = f.flag(n.settled).size(n.size).number(n.device).text(n.target)
 	return l.rows.addRow(r.depth, r.name, l.buffer)
 }
 
 // row decodes the present row of a listing.
-func (c *cursor) row() row {
+func (c *cursor) row() (r row, err error) {
 	f := c.rest
-	r := row{depth: c.depth, name: c.name, candidate: f.size(), again: f.flag(), inode: f.attributes()}
-	n := &r.inode
+	r = row{depth: c.depth, name: c.name, candidate: f.size(), again: f.flag()}
+	if r.again {
+		r.first = f.size()
+		r.inode, err = c.file.inodeAt(r.first)
+		return r, err
+	}
+	r.inode, err = f.storedInode()
+	return r, err
+}
+
+// inodeAt takes the offset of the row with an inode's first name.
+func (s *scratch) inodeAt(offset int64) (inode, error) {
+	c, err := s.cursorAt(offset)
+	if err != nil {
+		return inode{}, err
+	}
+	c.rest.size() // the candidate
+	if again := c.rest.flag(); again {
+		return inode{}, errDamagedList
+	}
+	return c.rest.storedInode()
+}
+
+func (f *frame) storedInode() (inode, error) {
+	n := f.attributes()
 	n.atime = f.time()
 	v := f.version()
 	n.id, n.ctime = v.id, v.ctime
@@ -130,7 +157,10 @@ func (c *cursor) row() row {
 	n.size = int64(f.number(math.MaxInt64))
 	n.device = f.number(math.MaxUint64)
 	n.target = f.text()
-	return r
+	if f.bad {
+		return inode{}, errDamagedList
+	}
+	return n, nil
 }
 
 // numberLinks ends a walk. Only then is it known which candidates have a second name in the tree.
@@ -225,7 +255,10 @@ func join(dir, name string) string {
 
 // take reads the present row of a listing into item, and advances.
 func (l *lister) take(from *listing, c *cursor, dir string, item *listed) (err error) {
-	r := c.row()
+	r, err := c.row()
+	if err != nil {
+		return err
+	}
 	*item = listed{inode: r.inode, dir: dir, again: r.again}
 	n := &item.inode
 	item.record = record{depth: r.depth, name: r.name, shape: l.shapeOf(n), attributes: l.attributesOf(n)}
@@ -249,6 +282,9 @@ func (l *lister) each(from *listing, report func(*listed) error) error {
 	parents := []string{"."} // by depth
 	var item listed
 	for c.depth != endDepth {
+		if c.depth >= int64(len(parents)) {
+			return errDamagedList
+		}
 		if err := l.take(from, c, parents[c.depth], &item); err != nil {
 			return err
 		}

@@ -33,3 +33,16 @@ func (q *quota) take(bytes int64) error {
 	q.credit = min(spareInterval, spare.Bytes-bytes, min(spare.Files-1, spareInterval)*pageSize)
 	return nil
 }
+
+// lastPassMargin is what a receiver's list leaves to the data. Without it, the last pass could lack the space that
+// the list has taken, after the pods have stopped.
+const lastPassMargin = 256 << 20
+
+// leaving returns a spare function that keeps so many bytes back.
+func leaving(bytes int64, spare func() (tree.Usage, error)) func() (tree.Usage, error) {
+	return func() (tree.Usage, error) {
+		usage, err := spare()
+		usage.Bytes -= bytes
+		return usage, err
+	}
+}

@@ -70,7 +70,7 @@ func receive(ctx context.Context, s *stream, request ReceiveRequest) error {
 			return err
 		}
 	}
-	l, err := newLister(request.Volumes, request.Dir, request.Spare)
+	l, err := newLister(request.Volumes, request.Dir, leaving(lastPassMargin, request.Spare))
 	if err != nil {
 		return err
 	}

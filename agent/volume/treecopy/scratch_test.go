@@ -1,11 +1,13 @@
 package treecopy
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
 	"runtime"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/shepherd-project/shepherd/agent/host/disktest"
@@ -99,6 +101,32 @@ func TestRemovalOfTheFirstHardLinkSendsNoContent(t *testing.T) {
 	must(t, os.Remove(m.at("a")))
 	if sent := m.finish(t, s).Sent - before.Sent; sent != 0 {
 		t.Errorf("the last pass has sent %d bytes", sent)
+	}
+}
+
+func TestHardLinksDoNotRepeatTheirInodeInTheList(t *testing.T) {
+	const links = 1000
+	m := newMoveInMemory(t)
+	must(t, os.Symlink(strings.Repeat("x", 4000), m.at("first")))
+	for i := range links {
+		must(t, os.Link(m.at("first"), m.at(fmt.Sprint("link", i))))
+	}
+	s := m.connect(t)
+	s.ahead(t)
+	if size := s.listings[0].rows.size; size > 100*links {
+		t.Errorf("the list has %d bytes", size)
+	}
+	m.finish(t, s)
+}
+
+func TestDamagedListIsAnError(t *testing.T) {
+	for name, damage := range map[string][]byte{"zeros": make([]byte, 8), "a huge length": {0xff, 0xff, 0xff, 0xff}} {
+		rows := smallSpace(t, unlimited, 0).newScratch()
+		_, err := rows.addRow(1, "a name", nil)
+		must(t, err, rows.writeAt(damage, 0))
+		if _, err := rows.cursorAt(0); !errors.Is(err, errDamagedList) {
+			t.Errorf("%s: %v", name, err)
+		}
 	}
 }
 

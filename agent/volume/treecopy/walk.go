@@ -134,19 +134,21 @@ func (w *walker) recall(r *row, st *unix.Stat_t) (err error) {
 		}
 	}
 	if r.again = r.candidate != 0; r.again {
-		offset, err := w.firstRows.get(r.candidate)
-		if err != nil {
+		if r.first, err = w.firstRows.get(r.candidate); err != nil {
 			return err
 		}
-		first, err := w.listing.rows.cursorAt(offset)
-		r.inode = first.row().inode
+		r.inode, err = w.listing.rows.inodeAt(r.first)
 		return err
 	}
 	found, err := w.previous.seek(r.depth, r.name)
 	if !found {
 		return err
 	}
-	r.inode = w.previous.row().inode
+	earlier, err := w.previous.row()
+	if err != nil {
+		return err
+	}
+	r.inode = earlier.inode
 	return w.previous.advance()
 }
 
