@@ -129,13 +129,11 @@ func (retrier) RoundTrip(out *http.Request) (*http.Response, error) {
 		leftEarly := errors.Is(err, errSilent)
 		if leftEarly {
 			x.left = e
-		}
-		switch {
-		case a.connected.Load():
-			sends++
-		case leftEarly:
 			e.probe()
-		default:
+		}
+		if a.connected.Load() {
+			sends++
+		} else if !leftEarly {
 			e.failing.Store(true)
 		}
 		if !a.repeatable() {
@@ -239,7 +237,7 @@ func (a *attempt) watch(idle time.Duration, awaitsClient bool) {
 	if idle > trial.HangTime && !awaitsClient {
 		a.countHang()
 	}
-	if a.endpoint.lost() && a.repeatable() && len(x.tried) < maxSends && x.target.backend.hasOther(x.tried) {
+	if a.endpoint.lost() && a.repeatable() && len(x.tried) < maxSends && x.target.backend.hasOther(exceptLeft(x.tried, x.left)) {
 		a.cancel(errLost)
 		return
 	}

@@ -9,6 +9,8 @@ import (
 	"net/netip"
 	"slices"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // An early try sends a request to another endpoint long before the cluster has a verdict on a dead machine. It needs
@@ -56,15 +58,33 @@ func (e *endpoint) dial(ctx context.Context, dialer *net.Dialer) (net.Conn, erro
 	began := time.Now()
 	c, err := dialer.DialContext(ctx, "tcp", e.address)
 	if err == nil {
-		e.connectTime.Store(int64(time.Since(began)))
+		e.noteConnect(time.Since(began))
 	}
 	return c, err
+}
+
+// noteConnect ignores a connect whose SYN was repeated, because that says nothing about the round trip.
+func (e *endpoint) noteConnect(took time.Duration) {
+	const synTimeout = time.Second
+	if took < synTimeout {
+		e.connectTime.Store(int64(took))
+	}
 }
 
 // allowsEarlyTry reports whether the request may leave the endpoint that it is about to try.
 func (x *exchange) allowsEarlyTry(e *endpoint) bool {
 	isBound := x.pin != nil || e == x.preferred
-	return !isBound && x.left == nil && x.target.backend.hasWorking(x.tried)
+	hasAttemptLeft := len(x.tried) < maxSends
+	return !isBound && hasAttemptLeft && x.left == nil && x.target.backend.hasWorking(x.tried)
+}
+
+// exceptLeft returns the tried endpoints to which a request cannot return. left may be nil.
+func exceptLeft(tried []*endpoint, left *endpoint) []*endpoint {
+	first := slices.Index(tried, left)
+	if first < 0 {
+		return tried
+	}
+	return slices.Delete(slices.Clone(tried), first, first+1)
 }
 
 // hasWorking reports whether an endpoint that was not tried has no sign of a fault.
@@ -93,8 +113,7 @@ func (b *backend) pickAfter(tried []*endpoint, left *endpoint) *endpoint {
 	if b.hasWorking(tried) {
 		return b.pick(tried)
 	}
-	first := slices.Index(tried, left)
-	return b.pick(slices.Delete(slices.Clone(tried), first, first+1))
+	return b.pick(exceptLeft(tried, left))
 }
 
 // podCIDROf guesses the pod CIDR of an address's node, by the default sizes. A wrong guess only changes the order of tries.
@@ -108,10 +127,11 @@ func podCIDROf(ip netip.Addr) netip.Prefix {
 // sendMark is the state of a connection just before a request is written to it. In HTTP/2, other requests share it.
 type sendMark struct {
 	conn *net.TCPConn
-	at   time.Time
 	// written counts what precedes the request, as TCP counts acknowledged bytes: with one for the SYN.
 	written uint64
-	// wasUnanswered belongs to the watchdog.
+	// The other fields belong to the watchdog. at is when the count of acknowledged bytes last rose, or else the mark's time.
+	at            time.Time
+	acknowledged  uint64
 	wasUnanswered bool
 }
 
@@ -124,7 +144,7 @@ func (a *attempt) markSend(conn *net.TCPConn) {
 	}
 	if info, err := tcpInfo(conn); err == nil { // otherwise the request is about to fail
 		written := 1 + info.Bytes_sent - info.Bytes_retrans + uint64(info.Notsent_bytes)
-		a.mark.Store(&sendMark{conn: conn, at: time.Now(), written: written})
+		a.mark.Store(&sendMark{conn: conn, written: written, at: time.Now(), acknowledged: info.Bytes_acked})
 	}
 }
 
@@ -140,8 +160,17 @@ func (a *attempt) isUnacknowledged() bool {
 		a.mark.CompareAndSwap(mark, nil)
 		return false
 	}
-	wasUnanswered := mark.wasUnanswered
-	mark.wasUnanswered = info.Unacked > 0
+	return mark.showsSilence(info, time.Now())
+}
+
+// showsSilence takes the connection's state at a tick. A kernel that acknowledges what precedes the request is not silent.
+func (m *sendMark) showsSilence(info *unix.TCPInfo, now time.Time) bool {
+	if info.Bytes_acked > m.acknowledged {
+		m.acknowledged, m.at = info.Bytes_acked, now
+	}
+	isUnanswered := info.Unacked > 0
+	wasUnanswered := m.wasUnanswered
+	m.wasUnanswered = isUnanswered
 	roundTrip := time.Duration(info.Rtt) * time.Microsecond
-	return wasUnanswered && time.Since(mark.at) >= silenceLimit+2*roundTrip
+	return wasUnanswered && isUnanswered && now.Sub(m.at) >= silenceLimit+2*roundTrip
 }

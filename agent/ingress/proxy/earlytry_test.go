@@ -179,3 +179,61 @@ func TestRequestReturnsAfterAWrongEarlyTry(t *testing.T) {
 	setSilent(m.listener, false)
 	want(t, <-result, "200 mortal!")
 }
+
+// The endpoint has only lost a packet, and the other one's machine has just died.
+func TestRequestReturnsFromADeadMachine(t *testing.T) {
+	t.Parallel()
+	healthy, dead := newMortal(t, "127.0.1.1"), newMortal(t, "127.0.2.1")
+	f := newFixture(t, healthy.address, dead.address)
+	f.keepConnections()
+	for i := range 2 {
+		f.aimAt(i)
+		want(t, f.send("GET", "/", nil), "200 mortal")
+	}
+	healthy.silenceConnections(true)
+	dead.silenceConnections(true)
+	setSilent(dead.listener, true)
+	f.aimAt(0)
+	want(t, f.send("GET", "/", nil), "200 mortal")
+}
+
+func TestMissingACKStartsAProbe(t *testing.T) {
+	t.Parallel()
+	m := newMortal(t, "127.0.1.1")
+	f := newFixture(t, m.address, serve(t, says("other")))
+	f.keepConnections()
+	f.aimAt(0)
+	want(t, f.send("GET", "/", nil), "200 mortal")
+	m.silenceConnections(true)
+	setSilent(m.listener, true)
+	e := f.aimAt(0)
+	want(t, f.send("GET", "/", nil), "200 other")
+	testenv.Until(t, "the probe has failed", e.failing.Load)
+}
+
+func TestDrainingUploadIsNoSilence(t *testing.T) {
+	now := time.Now()
+	mark := &sendMark{written: 1 << 20, at: now}
+	info := &unix.TCPInfo{Unacked: 10}
+	tick := func() bool {
+		now = now.Add(100 * time.Millisecond)
+		return mark.showsSilence(info, now)
+	}
+	for range 10 {
+		if info.Bytes_acked += 1000; tick() {
+			t.Fatalf("the kernel counts as silent after it has acknowledged %d bytes", info.Bytes_acked)
+		}
+	}
+	if first, second := tick(), tick(); first || !second {
+		t.Errorf("the kernel counts as silent after 100 ms: %t, and after 200 ms: %t", first, second)
+	}
+}
+
+func TestRepeatedSYNDelaysNoEarlyTry(t *testing.T) {
+	var e endpoint
+	e.noteConnect(time.Millisecond)
+	e.noteConnect(time.Second + time.Millisecond)
+	if got := time.Duration(e.connectTime.Load()); got != time.Millisecond {
+		t.Errorf("a connect is expected to take %v", got)
+	}
+}

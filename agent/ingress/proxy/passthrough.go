@@ -85,7 +85,7 @@ func peekServerName(c *conn) (name string) {
 func dialBackend(b *backend) (_ *net.TCPConn, last *endpoint, err error) {
 	err = errNoEndpoint
 	var left *endpoint // for an early try
-	for tried := []*endpoint(nil); b != nil && len(tried) < maxSends; {
+	for tried := []*endpoint(nil); b != nil && len(exceptLeft(tried, left)) < maxSends; {
 		e := b.pickAfter(tried, left)
 		if e == nil {
 			break
