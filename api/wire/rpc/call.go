@@ -20,8 +20,9 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// maxText limits the plain text of a failure in an error, in bytes.
-const maxText = 1 << 10
+// These limit the plain text and the message of a failure in an error, in bytes. A node may be hostile, and its
+// errors go into findings.
+const maxText, maxMessage = 1 << 10, 8 << 10
 
 // Send is the RoundTrip of a transport, or the Do of a client.
 type Send func(*http.Request) (*http.Response, error)
@@ -120,7 +121,7 @@ func ErrorOf(res *http.Response) error {
 	failure := &ResponseError{Status: res.StatusCode}
 	var said wire.Error
 	if json.Unmarshal(body, &said) == nil && said.Message != "" {
-		failure.Message = said.Message
+		failure.Message = input.Clip(said.Message, maxMessage)
 	} else {
 		failure.Text = input.Clip(string(bytes.TrimSpace(body)), maxText)
 	}

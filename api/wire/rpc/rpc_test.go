@@ -73,6 +73,15 @@ func TestEachFormOfFailureKeepsItsMessage(t *testing.T) {
 	}
 }
 
+func TestMessageOfAFailureIsLimited(t *testing.T) {
+	err := CallInto(t.Context(), to(NoBody(func(*http.Request) (int, error) {
+		return 0, errors.New(strings.Repeat("x", 100_000))
+	})), Request{URL: "http://s/"}, nil)
+	if size := len(err.Error()); size < maxText || size > maxMessage+len("…") {
+		t.Errorf("the error has %d bytes", size)
+	}
+}
+
 func TestAFailureIsAWireError(t *testing.T) {
 	w := httptest.NewRecorder()
 	NoBody(func(*http.Request) (int, error) { return 0, errors.New("no leader") }).ServeHTTP(w, httptest.NewRequest("GET", "/", nil))
