@@ -182,6 +182,18 @@ func (d *Detector) AwaitLeader() (done func()) {
 	return func() {
 		if !timer.Stop() {
 			d.waiting.Add(-1)
+			d.forgetRequest(sent)
+		}
+	}
+}
+
+// forgetRequest keeps a request that has ended from counting as the start of a later silence.
+func (d *Detector) forgetRequest(sent time.Time) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, p := range d.peers {
+		if p.requestedAt.Equal(sent) {
+			p.requestedAt = time.Time{}
 		}
 	}
 }
