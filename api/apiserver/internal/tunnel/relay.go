@@ -3,6 +3,7 @@ package tunnel
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -51,7 +52,11 @@ func (s *Streams) SetRelays(relays Relays) { s.relays = &relays }
 // after a server restart.
 func (s *Streams) Dial(ctx context.Context, node string) (net.Conn, error) {
 	if ctx.Value(promptly{}) != nil {
-		return s.dialPromptly(ctx, node)
+		conn, err := s.dialPromptly(ctx, node)
+		if errors.Is(err, ErrNoStream) && ctx.Value(unlessAbsent{}) != nil {
+			err = fmt.Errorf("stream to node %s: %w", node, errAbsent)
+		}
+		return conn, err
 	}
 	if ctx.Value(unlessAbsent{}) != nil {
 		return s.dialUnlessAbsent(ctx, node)
