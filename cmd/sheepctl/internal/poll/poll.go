@@ -19,10 +19,15 @@ const (
 	waitPerPause = 5
 )
 
+// Pause returns how long to sleep before the next check of a wait that has lasted so long.
+func Pause(waited, longest time.Duration) time.Duration {
+	return min(max(waited/waitPerPause, minPause), longest)
+}
+
 // Until calls check at once, and again until it is done or fails, or the context ends.
 func Until(ctx context.Context, check wait.ConditionWithContextFunc) error {
 	const immediate, sliding = true, true
 	began := time.Now()
-	pause := func() time.Duration { return min(max(time.Since(began)/waitPerPause, minPause), MaxPause) }
+	pause := func() time.Duration { return Pause(time.Since(began), MaxPause) }
 	return wait.DelayFunc(pause).Until(ctx, immediate, sliding, check)
 }

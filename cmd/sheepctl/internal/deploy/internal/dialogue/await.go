@@ -7,7 +7,12 @@ import (
 	"time"
 
 	"k8s.io/apimachinery/pkg/util/wait"
+
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/poll"
 )
+
+// passInterval separates the passes of a series. It is also the longest pause after a failure.
+const passInterval = time.Second
 
 type permanentError struct{ error }
 
@@ -24,12 +29,20 @@ func Poll(ctx context.Context, pause time.Duration, check wait.ConditionWithCont
 }
 
 // Await polls until check has passed that many times in a row. The timeout cuts off neither a check
-// nor a series of passes.
+// nor a series of passes. A failure is retried soon at first, because most waits are short, and a rolling
+// operation has several for each machine. Passes stay passInterval apart, because they are evidence of health.
 func (c *Console) Await(ctx context.Context, timeout time.Duration, times int, check func() error) error {
-	deadline := time.Now().Add(timeout)
+	const immediate, sliding = true, true
+	began := time.Now()
 	defer c.WaitFor("")
 	passed := 0
-	return Poll(ctx, time.Second, func(context.Context) (bool, error) {
+	pause := func() time.Duration {
+		if passed > 0 {
+			return passInterval
+		}
+		return poll.Pause(time.Since(began), passInterval)
+	}
+	return wait.DelayFunc(pause).Until(ctx, immediate, sliding, func(context.Context) (bool, error) {
 		err := check()
 		if err == nil {
 			passed++
@@ -40,7 +53,7 @@ func (c *Console) Await(ctx context.Context, timeout time.Duration, times int, c
 		switch {
 		case IsPermanent(err):
 			return false, err
-		case time.Now().After(deadline):
+		case time.Since(began) > timeout:
 			return false, fmt.Errorf("after %v: %w", timeout, err)
 		}
 		return false, nil

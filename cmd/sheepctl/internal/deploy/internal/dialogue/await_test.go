@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -19,12 +20,12 @@ func TestAwait(t *testing.T) {
 		want             string
 	}{
 		"at once":                       {results: "p", times: 1, want: "1 checks in 0s: <nil>"},
-		"a failure restarts the series": {results: "ppfp", times: 3, want: "6 checks in 5s: <nil>"},
-		"a series outlasts the timeout": {results: "fffffp", times: 3, want: "8 checks in 7s: <nil>"},
-		"timeout":                       {results: "f", times: 1, want: "7 checks in 6s: after 5s: down"},
-		"permanent":                     {results: "fg", times: 1, want: "2 checks in 1s: gone"},
+		"a failure restarts the series": {results: "ppfp", times: 3, want: "6 checks in 4.4s: <nil>"},
+		"a series outlasts the timeout": {results: strings.Repeat("f", 26) + "p", times: 3, want: "29 checks in 6.6s: <nil>"},
+		"timeout":                       {results: "f", times: 1, want: "28 checks in 5.52s: after 5s: down"},
+		"permanent":                     {results: "fg", times: 1, want: "2 checks in 20ms: gone"},
 		"slow checks stay apart":        {results: "p", times: 3, takes: time.Minute, want: "3 checks in 3m2s: <nil>"},
-		"interrupt":                     {results: "f", times: 1, interrupt: 1500 * time.Millisecond, want: "2 checks in 1.5s: context canceled"},
+		"interrupt":                     {results: "f", times: 1, interrupt: 1500 * time.Millisecond, want: "20 checks in 1.5s: context canceled"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
@@ -37,7 +38,7 @@ func TestAwait(t *testing.T) {
 				checks++
 				return outcomes[c.results[min(checks, len(c.results))-1]]
 			})
-			if got := fmt.Sprintf("%d checks in %v: %v", checks, time.Since(began), err); got != c.want {
+			if got := fmt.Sprintf("%d checks in %v: %v", checks, time.Since(began).Round(10*time.Millisecond), err); got != c.want {
 				t.Errorf("%s: got %q, want %q", name, got, c.want)
 			}
 		})
