@@ -57,13 +57,10 @@ func (r *Connection) Ping(ctx context.Context, node string) error {
 func (r *Connection) CheckService(ctx context.Context, s *machine.Service) error {
 	if s.Role == layout.Agent {
 		node, err := r.ReadNode(ctx, s.Name())
-		if err != nil || !objects.IsReady(*node) {
-			return errors.Join(fmt.Errorf("node %s is not Ready; see `sheepctl describe node %[1]s`", s.Name()), err)
+		if err != nil {
+			return errors.Join(notReady(s), err)
 		}
-		if err := r.Ping(ctx, s.Name()); err != nil {
-			return fmt.Errorf("the agent of node %s does not respond: %w", s.Name(), err)
-		}
-		return nil
+		return r.checkAgent(ctx, s, node)
 	}
 	status, err := s.Status(ctx)
 	if err != nil {
@@ -76,6 +73,31 @@ func (r *Connection) CheckService(ctx context.Context, s *machine.Service) error
 	}
 	// A linearizable read succeeds only once the server has applied all that is committed.
 	return errors.Join(objects.HealthyVoters(m), s.Get(ctx, m.Address+"/api/v1/namespaces/default", nil))
+}
+
+// CheckAgents is CheckService for many agents. It finds their Nodes in one list, and pings them in parallel.
+func (r *Connection) CheckAgents(ctx context.Context, agents []*machine.Service, nodes []corev1.Node) error {
+	return machine.Each(agents, func(s *machine.Service) error {
+		i := slices.IndexFunc(nodes, func(node corev1.Node) bool { return node.Name == s.Name() })
+		if i < 0 {
+			return fmt.Errorf("node %s is not Ready, because it has not registered", s.Name())
+		}
+		return r.checkAgent(ctx, s, &nodes[i])
+	})
+}
+
+func (r *Connection) checkAgent(ctx context.Context, s *machine.Service, node *corev1.Node) error {
+	if !objects.IsReady(*node) {
+		return notReady(s)
+	}
+	if err := r.Ping(ctx, s.Name()); err != nil {
+		return fmt.Errorf("the agent of node %s does not respond: %w", s.Name(), err)
+	}
+	return nil
+}
+
+func notReady(agent *machine.Service) error {
+	return fmt.Errorf("node %s is not Ready; see `sheepctl describe node %[1]s`", agent.Name())
 }
 
 func (r *Connection) ServiceList(ctx context.Context) ([]corev1.Service, error) {

@@ -115,48 +115,72 @@ func (u *upgrade) isStoppedServer(s *machine.Service) bool {
 func (u *upgrade) findPending(ctx context.Context) error {
 	u.Link.Checksums = false
 	session.KeepJoinedRoles(u.Hosts)
+	var candidates []*candidate
 	for _, s := range u.Services(func(s *machine.Service) bool { return machine.Listed(s) || s.Member() }) {
-		h := s.Host
 		if s.Member() && s.Running == "" && !machine.Listed(s) { // a role that it had earlier
-			h.Services[s.Role] = &machine.Service{Host: h, Role: s.Role}
+			s.Host.Services[s.Role] = &machine.Service{Host: s.Host, Role: s.Role}
 			continue
 		}
 		if err := checkUpgradable(s, install.LeftBehind(u.removals, s)); err != nil {
 			return err
 		}
-		dir, err := u.Link.Source.Programs(h.Arch)
+		dir, err := u.Link.Source.Programs(s.Host.Arch)
 		if err != nil {
-			return fmt.Errorf("%s: %w", h.Label, err)
+			return fmt.Errorf("%s: %w", s.Host.Label, err)
 		}
-		sum, errSum := u.Link.Source.Sum(filepath.Join(dir, "shepherd"))
-		version, errVersion := h.Installed(ctx)
-		if err := errors.Join(errSum, errVersion); err != nil {
+		sum, err := u.Link.Source.Sum(filepath.Join(dir, "shepherd"))
+		if err != nil {
 			return err
 		}
-		if s.Running == "" && s.Role == layout.Server {
-			if installed, err := machine.Query(ctx, h, remote.Sum, h.Bin+"/shepherd"); err == nil && installed == sum { // a damaged one is replaced
-				return fmt.Errorf("%s: %s has these programs already, but is not running: start it; see `journalctl -u %[2]s` there",
-					h.Label, s.Role.Unit())
-			}
+		candidates = append(candidates, &candidate{Service: s, wantedSum: sum})
+	}
+	if err := readVersions(ctx, candidates); err != nil {
+		return err
+	}
+	for _, c := range candidates {
+		if c.isOutdated() {
+			u.pending = append(u.pending, c.Service)
 		}
-		if sum != s.Running {
-			u.pending = append(u.pending, s)
+		if c.Role == layout.Server {
+			u.installed = append(u.installed, c.version)
+		} else if c.isOutdated() && !wire.Supported(c.version) {
+			u.tooOld = append(u.tooOld, c.Service)
 		}
-		if sum != s.Running && s.Role == layout.Agent {
-			running, err := s.Version(ctx)
-			if err != nil {
-				return err
-			}
-			if !wire.Supported(running) {
-				u.tooOld = append(u.tooOld, s)
-			}
-		}
-		if s.Role == layout.Server {
-			u.installed = append(u.installed, version)
-		}
-		u.Show(planKeptSettings(s))
+		u.Show(planKeptSettings(c.Service))
 	}
 	return nil
+}
+
+// candidate is a service that may need the new programs.
+type candidate struct {
+	*machine.Service
+	wantedSum string // of the new shepherd
+	// version is that of a server's installed program, or of an outdated agent's process.
+	version string
+}
+
+func (c *candidate) isOutdated() bool { return c.Running != c.wantedSum }
+
+// readVersions asks the machines in parallel. It only reads, so two services may share a machine.
+func readVersions(ctx context.Context, candidates []*candidate) error {
+	return machine.Each(candidates, func(c *candidate) (err error) {
+		h := c.Host
+		if c.Role == layout.Agent {
+			if c.isOutdated() {
+				c.version, err = c.Version(ctx)
+			}
+			return err
+		}
+		if c.version, err = h.Installed(ctx); err != nil || c.Running != "" {
+			return err
+		}
+		installed, err := machine.Query(ctx, h, remote.Sum, h.Bin+"/shepherd")
+		if err != nil || installed != c.wantedSum { // a damaged program is replaced
+			return nil
+		}
+		return fmt.Errorf("%s: %s has these programs already, but is not running: start it; see `journalctl -u %[2]s` there",
+			h.Label, c.Role.Unit())
+	})
 }
 
 // checkUnlisted compares the cluster with the listed machines.
@@ -182,20 +206,29 @@ func (u *upgrade) checkHealth(ctx context.Context) (err error) {
 			err = errors.Join(err, cmp.Or(gone, objects.HealthyVoters(m)))
 		}
 	}
-	return errors.Join(err, machine.Each(u.Hosts.Members(layout.Agent), func(s *machine.Service) error {
-		isPending := slices.Contains(u.pending, s)
-		if s.Running == "" || (isPending && slices.Contains(u.tooOld, s)) {
-			return nil
+	return errors.Join(err, u.checkAgents(ctx))
+}
+
+// checkAgents precedes each restart, so it reads all Nodes with one request.
+func (u *upgrade) checkAgents(ctx context.Context) error {
+	agents := slices.DeleteFunc(u.Hosts.Members(layout.Agent), func(s *machine.Service) bool {
+		return s.Running == "" || (slices.Contains(u.pending, s) && slices.Contains(u.tooOld, s))
+	})
+	nodes, err := u.Nodes(ctx)
+	if err != nil {
+		return err
+	}
+	for _, node := range nodes {
+		s := u.Hosts.AgentOf(node.Name)
+		isUpgraded := slices.Contains(agents, s) && u.replaced[s.Host] && !slices.Contains(u.pending, s)
+		if !isUpgraded || u.Simulation != nil { // a simulated agent reports no version
+			continue
 		}
-		if u.replaced[s.Host] && !isPending && u.Simulation == nil { // a simulated agent reports no version
-			node, err := u.ReadNode(ctx, s.Name())
-			runs := node.Status.NodeInfo.ContainerRuntimeVersion
-			if err != nil || runs != "shepherd://"+strings.TrimPrefix(s.Host.Version, "v") {
-				return cmp.Or(err, fmt.Errorf("node %s still reports %s", node.Name, runs))
-			}
+		if runs := node.Status.NodeInfo.ContainerRuntimeVersion; runs != "shepherd://"+strings.TrimPrefix(s.Host.Version, "v") {
+			return fmt.Errorf("node %s still reports %s", node.Name, runs)
 		}
-		return u.CheckService(ctx, s)
-	}))
+	}
+	return u.CheckAgents(ctx, agents, nodes)
 }
 
 // checkDowngrade lets the release itself say whether it can read the cluster's state.

@@ -223,22 +223,25 @@ func (in *Installer) Verify(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	var agents []*machine.Service
 	for _, s := range in.Services(machine.Listed) {
-		m, err := s.In(status)
-		switch {
-		case s.Role == layout.Agent:
-			err = in.CheckService(ctx, s)
-		case err != nil:
-			err = cmp.Or(s.ReadRecord(ctx), err) // after a restore, a server takes a new ID by itself
-		default:
-			err = objects.HealthyVoters(m)
+		if s.Role == layout.Agent {
+			agents = append(agents, s)
+			continue
 		}
+		m, err := s.In(status)
 		if err != nil {
+			return cmp.Or(s.ReadRecord(ctx), err) // after a restore, a server takes a new ID by itself
+		}
+		if err := objects.HealthyVoters(m); err != nil {
 			return err
 		}
 	}
 	nodes, err := in.Nodes(ctx)
-	if err != nil || in.Interim {
+	if err != nil {
+		return err
+	}
+	if err := in.CheckAgents(ctx, agents, nodes); err != nil || in.Interim {
 		return err
 	}
 	in.Say("all listed machines are healthy; the cluster has %d server(s) and %d node(s), and its leader is %s", len(status.Members), len(nodes), status.Leader)
