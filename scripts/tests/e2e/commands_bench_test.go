@@ -13,6 +13,9 @@ import (
 	"testing"
 	"time"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
@@ -30,6 +33,7 @@ func BenchmarkCommands(b *testing.B) {
 		{"batches", timeBatchCommands},
 		{"cluster", timeClusterCommands},
 		{"data", timeDataCommands},
+		{"teams", timeTeamCommands},
 	} {
 		for _, scale := range inputScales {
 			b.Run(fmt.Sprintf("%s/scale=%d", part.name, scale), func(b *testing.B) { part.run(b, scale) })
@@ -222,7 +226,48 @@ func timeDataCommands(b *testing.B, scale int) {
 	s.run(b, "backup", "schedule", "--volumes", "--to", target, "--passphrase-file", filepath.Join(s.home, "pass"))
 	s.run(b, "backup", "now")
 	s.time("backup volumes", "backup verify", "backup restore-volume shop/data-db-0 --into copy")
-	s.time("delete namespace shop", "backup restore-namespace shop --timeout 30s")
+	s.time("delete namespace shop", "volume list -n shop", "backup restore-namespace shop --timeout 30s") // the volumes are kept
 	s.run(b, "delete", "namespace", "shop")
 	s.time("backup forget-volume shop/data-db-0 --yes", "drill -n default --before 1s --after 1s")
+}
+
+// timeTeamCommands has the commands of a cluster that many teams share, each with a namespace, a grant and an image.
+func timeTeamCommands(b *testing.B, scale int) {
+	const teamsPerUnit, editsPerUnit = 5, 30
+	c := newPopulatedCluster(b, scale)
+	s := newStopwatch(b, c.sheepctl(b))
+	for i := range teamsPerUnit * scale {
+		team := fmt.Sprint("team-", i)
+		s.run(b, "create", "namespace", team)
+		s.run(b, "access", "grant", team, "--role", "edit", "-n", team, "--file", filepath.Join(s.home, team))
+	}
+	s.time(
+		"access grant support --role edit -n default --file ~/support", "access grant support --role view -n team-0",
+		"access list", "access revoke support -n team-0", "access revoke support",
+	)
+
+	// A moved tag makes the servers search the namespace's workloads for its users.
+	archiveOf := func(program, ref string) string {
+		link := filepath.Join(b.TempDir(), "team-"+program) // its own name keeps the archives that all clusters import
+		noError(b, os.Symlink(filepath.Join(binDir, program), link))
+		archive, err := pack(link, ref)
+		noError(b, err)
+		return archive
+	}
+	for i := range scale {
+		s.run(b, "image", "import", "-n", "default", archiveOf("tools", fmt.Sprint("shop:", i)))
+	}
+	s.time("image import -n default "+archiveOf("tools", "shop:new"), "image list -n default")
+	s.time("image import -n default " + archiveOf("webapp", "shop:new"))
+	s.time("image import -n team-0 --from default/shop:0", "image export -n default shop:0 ~/shop.tar", "image rm -n default shop:new")
+	s.time("run task --from deployment/web --image cluster.local/default/shop:0 -- /team-tools exit 0")
+
+	secrets := c.client.CoreV1().Secrets("default")
+	s.run(b, "create", "secret", "generic", "edited")
+	for i := range editsPerUnit * scale {
+		patch := fmt.Appendf(nil, `{"stringData": {"key-%d": "value"}}`, i)
+		_, err := secrets.Patch(b.Context(), "edited", types.MergePatchType, patch, metav1.PatchOptions{})
+		noError(b, err)
+	}
+	s.time("history", "history edited")
 }
