@@ -117,7 +117,8 @@ func (w *walker) add(ctx context.Context, dir int, name string, depth int64, kno
 	} else {
 		err = w.addRow(&r, &st)
 	}
-	if err != nil || !w.pass.last() || (unchanged && !isDir) {
+	isUnchangedFile := unchanged && !isDir
+	if err != nil || !w.pass.last() || isUnchangedFile {
 		return err
 	}
 	return w.pass.checkStill(dir, name, &st)

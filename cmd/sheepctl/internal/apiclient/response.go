@@ -17,7 +17,8 @@ import (
 func naming(method, path string, err error) error {
 	response, responded := errors.AsType[*rpc.ResponseError](err)
 	_, hasURL := errors.AsType[*url.Error](err)
-	if err == nil || hasURL || (responded && response.Message != "") {
+	hasMessage := responded && response.Message != ""
+	if err == nil || hasURL || hasMessage {
 		return err
 	}
 	path, _, _ = strings.Cut(path, "?")
