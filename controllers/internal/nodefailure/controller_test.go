@@ -195,11 +195,16 @@ func TestNoFalseVerdict(t *testing.T) {
 		sizes []int
 		fault func(*machines)
 	}{
-		"a stopped agent":                  {[]int{2, 3, 8}, func(m *machines) { m.stopped["n1"] = true }},
-		"a leader change":                  {[]int{3}, func(m *machines) { m.stopped["n1"] = true; m.newLeader() }},
-		"a worker cut from the servers":    {[]int{2, 3, 8}, func(m *machines) { m.cutFromServers("n1") }},
-		"one broken link":                  {[]int{2, 3, 8}, func(m *machines) { m.broken = between("n0", "n1") }},
-		"a broken link to the leader too":  {[]int{2, 3, 8}, func(m *machines) { m.broken = between("n0", "n1"); m.noLeader.Store("n1", true) }},
+		"a stopped agent":                 {[]int{2, 3, 8}, func(m *machines) { m.stopped["n1"] = true }},
+		"a leader change":                 {[]int{3}, func(m *machines) { m.stopped["n1"] = true; m.newLeader() }},
+		"a worker cut from the servers":   {[]int{2, 3, 8}, func(m *machines) { m.cutFromServers("n1") }},
+		"one broken link":                 {[]int{2, 3, 8}, func(m *machines) { m.broken = between("n0", "n1") }},
+		"a broken link to the leader too": {[]int{2, 3, 8}, func(m *machines) { m.broken = between("n0", "n1"); m.noLeader.Store("n1", true) }},
+		"a broken link, and no servers": {[]int{3, 8}, func(m *machines) {
+			m.broken = between("n0", "n1")
+			m.after(12 * time.Second)
+			m.cutFromServers("n1")
+		}},
 		"a lying agent":                    {[]int{2, 3, 8}, func(m *machines) { m.lies, m.stopped["n1"] = lie, true }},
 		"a lie behind firewalls":           {[]int{2}, func(m *machines) { m.lies = lie; m.firewall.Store(true) }},
 		"a lie about a cut worker":         {[]int{3, 8}, func(m *machines) { m.lies = lie; m.cutFromServers("n1") }},
@@ -291,6 +296,45 @@ func TestHalfOfTheNodesReturnOneByOne(t *testing.T) {
 			m.after(returnTime+time.Second, "n0 Unreachable")
 		})
 	}
+}
+
+// An observer that had lost the node before its failure must not count as one that still hears it.
+func TestBrokenLinksDoNotHideAFailure(t *testing.T) {
+	for _, n := range []int{3, 4, 8} {
+		for _, bothWays := range []bool{false, true} {
+			t.Run(fmt.Sprint(n, " nodes/both ways: ", bothWays), func(t *testing.T) {
+				simulate(t, n, func(_ *testing.T, m *machines) {
+					cut := wire.NewObserverRing(m.World().AllNodes()).Observers("n1")[1:]
+					m.broken = func(observer, subject string) bool {
+						towards := subject == "n1" && slices.Contains(cut, observer)
+						back := observer == "n1" && slices.Contains(cut, subject)
+						return towards || (bothWays && back)
+					}
+					m.after(12 * time.Second)
+					m.off.Store("n1", true)
+					m.after(time.Second, "n1 Unreachable")
+					m.after(3*time.Second, "n1 Lost")
+				})
+			})
+		}
+	}
+}
+
+func TestFailureAsOthersReturn(t *testing.T) {
+	simulate(t, 4, func(_ *testing.T, m *machines) {
+		m.broken = func(observer, subject string) bool { return observer >= "n2" || subject >= "n2" }
+		m.cutFromServers("n2")
+		m.cutFromServers("n3")
+		m.probe("n2", wire.NewObserverRing(m.World().AllNodes())) // their silences begin now
+		m.probe("n3", wire.NewObserverRing(m.World().AllNodes()))
+		m.after(2 * time.Second)
+
+		m.broken = func(_, _ string) bool { return false }
+		clear(m.noServers)
+		m.noLeader.Clear()
+		m.off.Store("n0", true)
+		m.after(returnTime+2*lostAfter, "n0 Unreachable", "n0 Lost")
+	})
 }
 
 func TestAbstentionOnlyDelays(t *testing.T) {

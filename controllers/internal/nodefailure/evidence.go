@@ -46,17 +46,19 @@ func weigh(w *plan.World, nodes []*corev1.Node) *evidence {
 	checks, silent, confirmed := plan.GatheredAs[checkResults](w), map[string]bool{}, 0
 	for _, name := range ring.Members() {
 		observers := slices.DeleteFunc(ring.Observers(name), func(o string) bool { return wire.VerdictOf(byName[o]) != wire.Reachable })
-		suspects, votes, absences := count(w, name, observers)
+		t := count(w, name, observers)
 		address, ok := addressOf(byName[name])
-		if suspects == 0 || !ok {
+		if t.suspects == 0 || !ok {
 			continue
 		}
 		e.addresses[name] = address
 		responds, checked := checks[name]
 		silent[name] = !responds
 		if checked && !responds {
-			if confirmed++; 2*votes > len(observers) {
-				e.failed[name], e.absent[name] = true, 2*(votes-absences) <= len(observers)
+			confirmed++
+			if t.isMajority(t.votes) {
+				e.failed[name] = true
+				e.absent[name] = !t.isMajority(t.votes - t.absences)
 			}
 		}
 	}
@@ -99,9 +101,20 @@ func timedOut(w *plan.World, nodes []*corev1.Node) (n int) {
 	return n
 }
 
-// count returns how many observers report a node as silent, how many of those vote against it, and how many
-// of the votes are absences. A report does not count if the node's agent has been heard in spite of it.
-func count(w *plan.World, node string, observers []string) (suspects, votes, absences int) {
+// tally is what a node's observers say about it. Each number is a part of the one before it.
+type tally struct {
+	voters   int // the observers that can tell whether the node works
+	suspects int // those that report it as silent
+	votes    int // those that vote against it
+	absences int // those that have never heard it
+}
+
+func (t tally) isMajority(votes int) bool { return 2*votes > t.voters }
+
+// count sums up the reports on one node. If its agent has been heard in spite of a report, the path between the
+// two is broken. That observer would not notice the node's failure, so it counts neither against the node nor for it.
+func count(w *plan.World, node string, observers []string) tally {
+	t := tally{voters: len(observers)}
 	age, heard := w.Ages[node]
 	own, reports := w.Reports[node]
 	for _, observer := range observers {
@@ -115,19 +128,22 @@ func count(w *plan.World, node string, observers []string) (suspects, votes, abs
 		reportsBack := reports && own.Age < silence && slices.ContainsFunc(own.Results, func(r wire.ProbeResult) bool {
 			return r.Node == observer && isSilence(r)
 		})
-		if reportsBack || heard && age < silence-transitTime {
+		heardSince := heard && age < silence-transitTime
+		if reportsBack || heardSince {
+			t.voters--
 			continue
 		}
-		suspects++
+		t.suspects++
 		switch {
 		case heard && age < recentHeartbeat:
 		case isAbsence(report.Results[i]):
-			votes, absences = votes+1, absences+1
+			t.votes++
+			t.absences++
 		case report.Results[i].State == wire.ProbeFailed || silence > maxAbstention:
-			votes++
+			t.votes++
 		}
 	}
-	return suspects, votes, absences
+	return t
 }
 
 // halfIsSilent reports whether two or more nodes are silent, and they are at least half of all. Nobody
