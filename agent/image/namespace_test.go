@@ -227,6 +227,23 @@ func TestNamespaceCannotFillTheDisk(t *testing.T) {
 		t.Errorf("after a removal: %v", err)
 	}
 	checkUnusedBuildsGiveWay(t, s, sized)
+	checkSecondCopiesAreBounded(t, s, sized)
+}
+
+// checkSecondCopiesAreBounded takes a store with a quota of about 4 MB. Each copy becomes unused, and nothing erases it.
+func checkSecondCopiesAreBounded(t *testing.T, s *Store, sized func(name string, megabytes int) []byte) {
+	const most = 8 // twice the quota
+	for held := range most + 1 {
+		c := contentOf(t, sized(fmt.Sprint("copy ", held), 1))
+		err := receiveWith(Unasked(t.Context()), t, s, "copies", c, 0)
+		if errors.Is(err, ErrQuota) && held >= most/2 {
+			return
+		}
+		if err = errors.Join(err, s.SetUses(map[string]imported.Use{buildOf("copies", c): imported.Unused})); err != nil {
+			t.Fatalf("beside %d MB of unused copies: %v", held, err)
+		}
+	}
+	t.Errorf("the namespace has more than %d MB of second copies", most)
 }
 
 // checkUnusedBuildsGiveWay takes a store with a quota of about 4 MB.

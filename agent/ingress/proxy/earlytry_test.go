@@ -82,6 +82,23 @@ func TestEarlyTryBeginsWithin250ms(t *testing.T) {
 	}
 }
 
+// A request that leaves its last attempt would fail, although that endpoint may only have lost a packet.
+func TestLastAttemptIsNotLeftEarly(t *testing.T) {
+	t.Parallel()
+	var addresses []netip.AddrPort
+	for range maxSends + 1 {
+		addresses = append(addresses, serve(t, says("pod")))
+	}
+	b := newFixture(t, addresses...).server.routes.Load().backends["web"]
+	x := &exchange{target: &target{backend: b}}
+	for i, e := range b.set.Load().usable[:maxSends] {
+		x.tried = append(x.tried, e)
+		if allowed, isLast := x.allowsEarlyTry(e), i == maxSends-1; allowed == isLast {
+			t.Errorf("attempt %d of %d may be left early: %t", i+1, maxSends, allowed)
+		}
+	}
+}
+
 func TestAnyRequestLeavesAnUnansweredConnect(t *testing.T) {
 	t.Parallel()
 	dead, neighbour := newMortal(t, "127.0.1.1"), newMortal(t, "127.0.1.2")

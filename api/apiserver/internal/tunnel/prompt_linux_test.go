@@ -54,6 +54,16 @@ func TestPromptDialAsksTheOtherServersOnce(t *testing.T) {
 	noError(t, conn.Close())
 }
 
+func TestAgentOfADeadMachineIsAbsent(t *testing.T) {
+	streams := NewStreams(nil)
+	if _, err := streams.Dial(UnlessAbsent(promptContext(t)), "dead"); !errors.Is(err, errAbsent) {
+		t.Errorf("a dial for evidence has ended with %v", err)
+	}
+	if _, err := streams.Dial(promptContext(t), "dead"); !errors.Is(err, ErrNoStream) || errors.Is(err, errAbsent) {
+		t.Errorf("another dial has ended with %v", err)
+	}
+}
+
 // The agent runs again only after the other servers have been asked in vain for longer than reconnectGrace.
 func TestSlowAgentIsNotAbsent(t *testing.T) {
 	streams, agent := connect(t, false)

@@ -2,7 +2,10 @@ package detector
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"github.com/hashicorp/raft"
 )
 
 // span is a delay, with its start and its end in milliseconds.
@@ -47,6 +50,27 @@ func TestLimitsAfterDelays(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestAnsweredRequestShortensNoWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := withPeers("a")
+		d.cfg.PingInterval = 50 * time.Millisecond
+		d.cfg.Local.Leader = func() (raft.ServerID, time.Time) { return "a", time.Time{} }
+		p := d.peers[0]
+		sent := time.Now()
+		done := d.AwaitLeader()
+		time.Sleep(d.pingDelay())
+		synctest.Wait()
+		p.askedAt = time.Now()
+		if since := d.waitingSince(p, time.Time{}); !since.Equal(sent) {
+			t.Errorf("while the request waits, the wait begins %v after it", since.Sub(sent))
+		}
+		done()
+		if since := d.waitingSince(p, time.Time{}); !since.Equal(p.askedAt) {
+			t.Errorf("after the response, the wait begins %v before the ping", p.askedAt.Sub(since))
+		}
+	})
 }
 
 func TestWaitBeginsAtTheUnansweredRequest(t *testing.T) {
