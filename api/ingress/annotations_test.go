@@ -219,7 +219,8 @@ func TestPasswords(t *testing.T) {
 		c.KeyPair = func(Name) KeyPair { return ParseSecret(secret) }
 		i := nginx(c.ingress("a/web", "a.org/=web"), "auth-type=basic", "auth-secret=a/users")
 		r := c.settle()
-		if got := strings.Join(slices.Sorted(maps.Keys(r.Table.Passwords["a/users"])), " "); got != tc.users || !r.Grants["a"][wire.GrantedSecrets]["users"] {
+		got := strings.Join(slices.Sorted(maps.Keys(r.Table.Passwords.Get("a/users"))), " ")
+		if got != tc.users || !r.Grants["a"][wire.GrantedSecrets].Has("users") {
 			t.Errorf("%v gives the users %q and the grants %v, want %q", tc.data, got, r.Grants, tc.users)
 		}
 		c.expectProblem(i, tc.problem, true)

@@ -38,6 +38,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
+	"github.com/shepherd-project/shepherd/api/ingress/cowmap"
 	"github.com/shepherd-project/shepherd/api/ingress/routetable"
 )
 
@@ -85,9 +86,9 @@ type Result struct {
 	// Table has no Backends; see Endpoints.
 	Table *routetable.Table
 	// Backends are the Service ports that the table refers to, by its keys.
-	Backends map[string]ServicePort
+	Backends cowmap.Map[string, ServicePort]
 	// Services are those that Build has asked for, and Secrets those in use, whether they exist or not.
-	Services, Secrets map[Name]bool
+	Services, Secrets cowmap.Set[Name]
 	// Grants are what each namespace uses now, and Recorded what Input.Records had.
 	Grants, Recorded map[string]Grants
 	Settings         Settings
@@ -148,12 +149,10 @@ func (b *builder) entangled() bool { return b.limited || b.keepsWildcard || len(
 func newBuilder(in *Input, recorded map[string]Grants) *builder {
 	n := len(in.Ingresses) + len(in.HTTPRoutes)
 	b := &builder{Input: in, usage: map[string]usage{}, keyPairs: map[Name]KeyPair{}, passwords: map[Name]Passwords{}, tls: map[uint16]bool{}, services: make(map[Name]service, n), out: &Result{
-		Backends: make(map[string]ServicePort, n), Services: make(map[Name]bool, n), Secrets: map[Name]bool{},
 		Grants: map[string]Grants{}, Recorded: recorded, Settings: readSettings(in.IngressClasses),
 	}}
 	b.compiled = map[string]compiledPath{}
 	b.out.Table = b.out.Settings.table()
-	b.out.Table.Certificates = map[string]routetable.Certificate{}
 	b.out.Table.Challenges = readChallenges(in.Records)
 	return b
 }

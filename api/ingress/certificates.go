@@ -192,16 +192,16 @@ func (b *builder) grantSecrets() {
 
 func (b *builder) grantCertificates(all []certificate) {
 	for _, c := range all {
-		b.out.Secrets[c.secret] = true
+		b.out.Secrets.Set(c.secret, true)
 		b.out.Grant(c.secret.Namespace, wire.GrantedSecrets, c.secret.Name)
 		if c.fault != nil && b.LastGood != nil {
-			b.out.Secrets[LastGoodName(c.secret)] = true
+			b.out.Secrets.Set(LastGoodName(c.secret), true)
 		}
 		if !c.usable() {
 			continue
 		}
-		b.out.Table.Certificates[c.source.String()] = b.keyPairs[c.source].Certificate
-		if c.source != c.secret && len(b.out.Grants[c.source.Namespace][wire.GrantedSecrets]) < maxLastGood {
+		b.out.Table.Certificates.Set(c.source.String(), b.keyPairs[c.source].Certificate)
+		if c.source != c.secret && b.out.Grants[c.source.Namespace][wire.GrantedSecrets].Len() < maxLastGood {
 			b.out.Grant(c.source.Namespace, wire.GrantedSecrets, c.source.Name)
 		}
 	}

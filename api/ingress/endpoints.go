@@ -73,7 +73,7 @@ func healthiest(b routetable.Backend, n int) routetable.Backend {
 // mayReach reports whether the proxy may send requests to an address of a slice. A hand-written one needs a grant.
 func (p ServicePort) mayReach(s *Slice, ip netip.Addr, recorded Grants) bool {
 	if s.HandWritten {
-		return recorded[wire.GrantedAddresses][ip.String()]
+		return recorded[wire.GrantedAddresses].Has(ip.String())
 	}
 	return p.Family == "" || p.Family == wire.FamilyOf(ip)
 }

@@ -1,8 +1,7 @@
 package ingress
 
 import (
-	"maps"
-
+	"github.com/shepherd-project/shepherd/api/ingress/cowmap"
 	"github.com/shepherd-project/shepherd/api/ingress/routetable"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
@@ -12,9 +11,9 @@ import (
 // The zero value is ready for use. It is not safe for concurrent use.
 type EndpointTracker struct {
 	// ports and recorded are those of the last Result, and backends those of the last table.
-	ports    map[string]ServicePort
+	ports    cowmap.Map[string, ServicePort]
 	recorded map[string]Grants
-	backends map[string]routetable.Backend
+	backends cowmap.Map[string, routetable.Backend]
 	// published says that a table has backends, so that a change needs a copy.
 	published bool
 
@@ -42,8 +41,8 @@ func (t *EndpointTracker) Changed(service Name) {
 
 // Update returns r.Endpoints(slicesOf). Later calls leave the table as it is.
 func (t *EndpointTracker) Update(r *Result, slicesOf func(Name) []*Slice) *routetable.Table {
-	if t.backends == nil || t.updating {
-		*t = EndpointTracker{backends: map[string]routetable.Backend{}, namespaces: map[string]*namespaceBackends{}}
+	if t.namespaces == nil || t.updating {
+		*t = EndpointTracker{namespaces: map[string]*namespaceBackends{}}
 	}
 	t.updating = true
 	t.followPorts(r.Backends)
@@ -61,32 +60,15 @@ func (t *EndpointTracker) Update(r *Result, slicesOf func(Name) []*Slice) *route
 }
 
 // followPorts adds and removes backends, and marks their Services as changed.
-func (t *EndpointTracker) followPorts(now map[string]ServicePort) {
+func (t *EndpointTracker) followPorts(now cowmap.Map[string, ServicePort]) {
 	old := t.ports
 	t.ports = now
-	if routetable.SameMap(old, now) {
-		return
-	}
-	kept := 0
-	for key, port := range now {
-		before, existed := old[key]
-		if existed {
-			kept++
-		}
-		if existed && before == port {
-			continue
-		}
-		if existed {
-			t.remove(key, before.Service)
-		}
-		t.add(key, port.Service)
-	}
-	if kept == len(old) {
-		return
-	}
-	for key, port := range old {
-		if _, exists := now[key]; !exists {
+	for key := range cowmap.Diff(old, now, func(a, b ServicePort) bool { return a == b }) {
+		if port, existed := old.Lookup(key); existed {
 			t.remove(key, port.Service)
+		}
+		if port, exists := now.Lookup(key); exists {
+			t.add(key, port.Service)
 		}
 	}
 }
@@ -117,7 +99,7 @@ func (t *EndpointTracker) remove(key string, service Name) {
 	if n.count == 0 {
 		delete(t.namespaces, service.Namespace)
 	}
-	delete(t.writable(), key)
+	t.writable().Delete(key)
 	t.Changed(service)
 }
 
@@ -125,11 +107,11 @@ func (t *EndpointTracker) remove(key string, service Name) {
 func (t *EndpointTracker) followGrants(now map[string]Grants) {
 	old := t.recorded
 	t.recorded = now
-	if routetable.SameMap(old, now) {
+	if cowmap.SameMap(old, now) {
 		return
 	}
 	for namespace, n := range t.namespaces {
-		if !maps.Equal(old[namespace][wire.GrantedAddresses], now[namespace][wire.GrantedAddresses]) {
+		if !cowmap.SameKeys(old[namespace][wire.GrantedAddresses], now[namespace][wire.GrantedAddresses]) {
 			for name := range n.byService {
 				t.Changed(Name{Namespace: namespace, Name: name})
 			}
@@ -144,7 +126,7 @@ func (t *EndpointTracker) derive(service Name, slicesOf func(Name) []*Slice) {
 	}
 	backends := n.byService[service.Name]
 	for key, old := range backends {
-		backends[key] = t.ports[key].backend(slicesOf(service), t.recorded[service.Namespace])
+		backends[key] = t.ports.Get(key).backend(slicesOf(service), t.recorded[service.Namespace])
 		n.endpoints += len(backends[key].Endpoints) - len(old.Endpoints)
 	}
 }
@@ -172,15 +154,16 @@ func (t *EndpointTracker) copyBackends(n *namespaceBackends, service string) {
 		if n.limited {
 			b = healthiest(b, max(1, namespaceEndpoints/n.count))
 		}
-		if old, known := t.backends[key]; !known || !old.Equal(b) {
-			t.writable()[key] = b
+		if old, known := t.backends.Lookup(key); !known || !old.Equal(b) {
+			t.writable().Set(key, b)
 		}
 	}
 }
 
-func (t *EndpointTracker) writable() map[string]routetable.Backend {
+func (t *EndpointTracker) writable() *cowmap.Map[string, routetable.Backend] {
 	if t.published {
-		t.backends, t.published = maps.Clone(t.backends), false
+		t.backends = t.backends.Clone()
+		t.published = false
 	}
-	return t.backends
+	return &t.backends
 }

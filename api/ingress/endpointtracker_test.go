@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"testing"
 
+	"github.com/shepherd-project/shepherd/api/ingress/cowmap"
 	"github.com/shepherd-project/shepherd/api/ingress/routetable"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
@@ -24,10 +25,11 @@ func sliceOfSize(service Name, size int) *Slice {
 func TestAnEndpointTrackerEqualsADerivationFromNothing(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	var tracker EndpointTracker
-	result := &Result{Table: &routetable.Table{}, Backends: map[string]ServicePort{}}
+	result := &Result{Table: &routetable.Table{}}
 	all := map[Name][]*Slice{}
 	slicesOf := func(service Name) []*Slice { return all[service] }
-	var last, lastCopy map[string]routetable.Backend
+	var last cowmap.Map[string, routetable.Backend]
+	var lastCopy map[string]routetable.Backend
 	limited := 0
 	for step := range 150 {
 		service := Name{Namespace: fmt.Sprint(random.IntN(2)), Name: fmt.Sprint(random.IntN(3))}
@@ -35,14 +37,14 @@ func TestAnEndpointTrackerEqualsADerivationFromNothing(t *testing.T) {
 		result = new(*result)
 		switch kind := random.IntN(8); kind {
 		case 0:
-			result.Backends = maps.Clone(result.Backends)
-			delete(result.Backends, key)
+			result.Backends = result.Backends.Clone()
+			result.Backends.Delete(key)
 		case 1, 2, 3:
-			result.Backends = maps.Clone(result.Backends)
-			result.Backends[key] = ServicePort{Service: service, Protocol: []routetable.Protocol{"", routetable.H2C}[kind%2]}
+			result.Backends = result.Backends.Clone()
+			result.Backends.Set(key, ServicePort{Service: service, Protocol: []routetable.Protocol{"", routetable.H2C}[kind%2]})
 		case 4:
 			granted := map[string]bool{fmt.Sprint("10.0.0.", random.IntN(2)): true}
-			result.Recorded = map[string]Grants{service.Namespace: {wire.GrantedAddresses: granted}}
+			result.Recorded = map[string]Grants{service.Namespace: {wire.GrantedAddresses: cowmap.Of(granted)}}
 		default:
 			slice := sliceOfSize(service, []int{2, 3, namespaceEndpoints/3 + 1}[kind-5])
 			slice.HandWritten = kind == 5
@@ -50,13 +52,13 @@ func TestAnEndpointTrackerEqualsADerivationFromNothing(t *testing.T) {
 			tracker.Changed(service)
 		}
 		got := tracker.Update(result, slicesOf).Backends
-		if !maps.EqualFunc(got, result.Endpoints(slicesOf).Backends, routetable.Backend.Equal) {
+		if !maps.EqualFunc(got.Plain(), result.Endpoints(slicesOf).Backends.Plain(), routetable.Backend.Equal) {
 			t.Fatalf("step %d gives other backends", step)
 		}
-		if !maps.EqualFunc(last, lastCopy, routetable.Backend.Equal) {
+		if !maps.EqualFunc(last.Plain(), lastCopy, routetable.Backend.Equal) {
 			t.Fatalf("step %d has changed the earlier table", step)
 		}
-		last, lastCopy = got, maps.Clone(got)
+		last, lastCopy = got, got.Plain()
 		if n := tracker.namespaces[service.Namespace]; n != nil && n.limited {
 			limited++
 		}
@@ -67,8 +69,10 @@ func TestAnEndpointTrackerEqualsADerivationFromNothing(t *testing.T) {
 }
 
 func TestAnEndpointTrackerReadsOnlyWhatHasChanged(t *testing.T) {
-	result := &Result{Table: &routetable.Table{}, Backends: map[string]ServicePort{}}
-	add := func(name string) { result.Backends[name] = ServicePort{Service: Name{Namespace: "shop", Name: name}} }
+	result := &Result{Table: &routetable.Table{}}
+	add := func(name string) {
+		result.Backends.Set(name, ServicePort{Service: Name{Namespace: "shop", Name: name}})
+	}
 	for i := range 100 {
 		add(fmt.Sprint(i))
 	}
@@ -79,7 +83,7 @@ func TestAnEndpointTrackerReadsOnlyWhatHasChanged(t *testing.T) {
 		return nil
 	}
 	tracker.Update(result, slicesOf)
-	result, reads = &Result{Table: result.Table, Backends: maps.Clone(result.Backends)}, 0
+	result, reads = &Result{Table: result.Table, Backends: result.Backends.Clone()}, 0
 	add("new")
 	tracker.Changed(Name{Namespace: "shop", Name: "7"})
 	if tracker.Update(result, slicesOf); reads != 2 {

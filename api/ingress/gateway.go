@@ -253,7 +253,7 @@ func (b *builder) assignPorts(listeners []*ListenerReport) {
 	for _, l := range listeners {
 		if l.Rejected != nil || l.gateway.Rejected != nil {
 			continue
-		} else if b.out.Recorded[l.gateway.Object.Namespace][grantedPorts][item(l)] {
+		} else if b.out.Recorded[l.gateway.Object.Namespace][grantedPorts].Has(item(l)) {
 			recorded = append(recorded, l)
 		} else {
 			others = append(others, l)

@@ -57,7 +57,8 @@ func TestRoutesAttachOnlyWhereTheyAreAllowed(t *testing.T) {
 	c.route("b/selected", "a/g", toWeb)
 	c.route("c/stranger", "a/g", toWeb)
 	c.expect("80 x.y.a.org/ -> a/web", "80 a.org/ -> 404", "80 z.a.org/ -> 404", "8080 any.net/ -> b/web")
-	if got := c.parents(); !slices.Equal(got, []string{"", "NoMatchingListenerHostname", "NoMatchingParent", "", "NotAllowedByListeners"}) || len(c.result.Backends) != 2 {
+	wantReasons := []string{"", "NoMatchingListenerHostname", "NoMatchingParent", "", "NotAllowedByListeners"}
+	if got := c.parents(); !slices.Equal(got, wantReasons) || c.result.Backends.Len() != 2 {
 		t.Errorf("the routes are rejected for %q, and the backends are %v", got, c.result.Backends)
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/shepherd-project/shepherd/api/ingress/cowmap"
 	"github.com/shepherd-project/shepherd/api/ingress/routetable"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
@@ -26,13 +27,13 @@ const (
 // Grants are the sets of things that one namespace may use, by keys such as wire.GrantedHosts. The
 // leader records them in a ConfigMap that tenants cannot write. Age alone cannot decide who owns a
 // host name, because an old object can be edited to name a newer one's host.
-type Grants map[string]map[string]bool
+type Grants map[string]cowmap.Set[string]
 
 // Data returns the content of the ConfigMap.
 func (g Grants) Data() map[string]string {
 	data := map[string]string{}
 	for key, items := range g {
-		data[key] = strings.Join(slices.Sorted(maps.Keys(items)), "\n")
+		data[key] = strings.Join(slices.Sorted(items.Keys()), "\n")
 	}
 	return data
 }
@@ -44,10 +45,9 @@ func (r *Result) Grant(namespace, key, item string) {
 		g = Grants{}
 		r.Grants[namespace] = g
 	}
-	if g[key] == nil {
-		g[key] = map[string]bool{}
-	}
-	g[key][item] = true
+	items := g[key]
+	items.Set(item, true)
+	g[key] = items
 }
 
 // GrantsNamespace returns the namespace whose grants a ConfigMap records, if it is such a record.
@@ -71,7 +71,7 @@ func parseGrants(record *corev1.ConfigMap) Grants {
 		for item := range strings.FieldsSeq(text) {
 			items[item] = true
 		}
-		grants[key] = items
+		grants[key] = cowmap.Of(items)
 	}
 	return grants
 }

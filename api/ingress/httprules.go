@@ -238,9 +238,10 @@ func (t *ruleTranslator) resolve(ref *gatewayv1.BackendObjectReference) (key str
 		return "", problemf(gatewayv1.RouteReasonRefNotPermitted, "No ReferenceGrant in namespace %s lets this HTTPRoute use Service %s", service.Namespace, service.Name)
 	}
 	t.refusal = t.refusal.and(t.service(service).refusal)
-	known := len(t.out.Backends)
-	if key, problem = t.backend(service, networkingv1.ServiceBackendPort{Number: ptr.Deref(ref.Port, 0)}, ""); !t.attached && len(t.out.Backends) > known {
-		delete(t.out.Backends, key)
+	known := t.out.Backends.Len()
+	key, problem = t.backend(service, networkingv1.ServiceBackendPort{Number: ptr.Deref(ref.Port, 0)}, "")
+	if !t.attached && t.out.Backends.Len() > known {
+		t.out.Backends.Delete(key)
 	}
 	return key, problem
 }

@@ -15,6 +15,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shepherd-project/shepherd/api/ingress/cowmap"
 	"github.com/shepherd-project/shepherd/api/ingress/routetable"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
@@ -25,7 +26,7 @@ func TestOtherClassesTakeNoPort(t *testing.T) {
 	c.ingress("a/nginx", "b.example.com/=web").Spec.IngressClassName = new("nginx")
 	c.gateway("a/other", "[{name: http, port: 80, protocol: HTTP}]").Spec.GatewayClassName = "istio"
 	c.route("a/web", "a/other", "{}")
-	if r := c.settle(); r.InUse() || len(r.Table.Listeners)+len(r.Grants)+len(r.Services)+len(r.HTTPRoutes) > 0 {
+	if r := c.settle(); r.InUse() || len(r.Table.Listeners)+len(r.Grants)+r.Services.Len()+len(r.HTTPRoutes) > 0 {
 		t.Fatalf("%+v", r)
 	}
 	c.Ingresses[0].Annotations[annotationClass] = wire.IngressClass
@@ -62,7 +63,7 @@ func TestTLS(t *testing.T) {
 	if got := c.result.Grants["a"].Data(); got[wire.GrantedSecrets] != "absent\ntls" || strings.Contains(got[wire.GrantedHosts], "*") {
 		t.Errorf("the grants are %q", got)
 	}
-	if got := slices.Sorted(maps.Keys(c.result.Table.Certificates)); !slices.Equal(got, []string{"a/tls", "b/tls-b"}) {
+	if got := slices.Sorted(c.result.Table.Certificates.Keys()); !slices.Equal(got, []string{"a/tls", "b/tls-b"}) {
 		t.Errorf("the table has the certificates %v", got)
 	}
 	pending.Annotations[wire.AnnotationHTTPSRedirect] = "false"
@@ -193,13 +194,14 @@ func TestBackends(t *testing.T) {
 	terminating.DeletionTimestamp = &metav1.Time{}
 	all := []*Slice{ReduceSlice(terminating), ReduceSlice(slice(wire.EndpointsManager, false, "10.42.0.1", "10.42.0.2")), ReduceSlice(slice(wire.EndpointsManager, true, "10.42.0.1", "127.0.0.1", "169.254.1.1")),
 		ReduceSlice(slice("me", true, "10.42.0.3", "10.42.0.4")), ReduceSlice(forged)}
-	c.result.Recorded["a"] = Grants{wire.GrantedAddresses: {"10.42.0.3": true}}
+	c.result.Recorded["a"] = Grants{wire.GrantedAddresses: cowmap.Of(map[string]bool{"10.42.0.3": true})}
 	want := routetable.Backend{Protocol: routetable.H2C, Endpoints: []routetable.Endpoint{
 		{Address: netip.MustParseAddrPort("10.42.0.1:8080"), Ready: true, Serving: true},
 		{Address: netip.MustParseAddrPort("10.42.0.2:8080"), Serving: true, Terminating: true},
 		{Address: netip.MustParseAddrPort("10.42.0.3:8080"), Ready: true, Serving: true},
 	}}
-	if got := c.result.Endpoints(func(Name) []*Slice { return all }).Backends; len(got) != 1 || !reflect.DeepEqual(got["a/web:80"], want) {
+	table := c.result.Endpoints(func(Name) []*Slice { return all })
+	if got := table.Backends.Plain(); len(got) != 1 || !reflect.DeepEqual(got["a/web:80"], want) {
 		t.Errorf("the backends are %+v", got)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"reflect"
 	"slices"
 
+	"github.com/shepherd-project/shepherd/api/ingress/cowmap"
 	"github.com/shepherd-project/shepherd/api/ingress/routetable"
 )
 
@@ -46,14 +47,44 @@ func (m *merger) replace(old, fresh []*part) {
 		m.count(p, -1, touched)
 	}
 	m.updateGrants(touched)
-	m.ingresses = replaceSorted(m.ingresses, old, fresh, func(p *part) []*IngressReport { return p.out.Ingresses },
+	ingressesOf := func(p *part) []*IngressReport { return p.out.Ingresses }
+	m.ingresses = replaceSorted(m.ingresses, collect(old, ingressesOf), collect(fresh, ingressesOf),
 		func(a, b *IngressReport) int { return compareAge(a.Object, b.Object) })
-	m.routes = replaceSorted(m.routes, old, fresh, func(p *part) []*RouteReport { return p.out.HTTPRoutes },
+	routesOf := func(p *part) []*RouteReport { return p.out.HTTPRoutes }
+	m.routes = replaceSorted(m.routes, collect(old, routesOf), collect(fresh, routesOf),
 		func(a, b *RouteReport) int { return compareAge(a.Object, b.Object) })
 	for i := range m.listeners {
 		hostsOf := func(p *part) []routetable.Host { return p.out.Table.Listeners[i].Hosts }
-		m.listeners[i].hosts = replaceSorted(m.listeners[i].hosts, old, fresh, hostsOf, compareTableHosts)
+		removed, added := changedHosts(collect(old, hostsOf), collect(fresh, hostsOf))
+		m.listeners[i].hosts = replaceSorted(m.listeners[i].hosts, removed, added, compareTableHosts)
 	}
+}
+
+func collect[T any](parts []*part, itemsOf func(*part) []T) (items []T) {
+	for _, p := range parts {
+		items = append(items, itemsOf(p)...)
+	}
+	return items
+}
+
+// changedHosts leaves out the hosts that both lists have with equal content. Those keep the memory of their
+// rules in the table, so routetable.Diff leaves them out too.
+func changedHosts(old, fresh []routetable.Host) (removed, added []routetable.Host) {
+	unmatched := make(map[routetable.HostKey]*routetable.Host, len(old))
+	for i := range old {
+		unmatched[old[i].Key()] = &old[i]
+	}
+	for i := range fresh {
+		if h := &fresh[i]; reflect.DeepEqual(unmatched[h.Key()], h) {
+			delete(unmatched, h.Key())
+		} else {
+			added = append(added, *h)
+		}
+	}
+	for _, h := range unmatched {
+		removed = append(removed, *h)
+	}
+	return removed, added
 }
 
 func compareTableHosts(a, b routetable.Host) int {
@@ -100,7 +131,7 @@ func (m *merger) updateGrants(touched map[grantKey]bool) {
 		grants := Grants{}
 		maps.Copy(grants, m.grants[set.namespace])
 		grants[set.key] = m.grantSets[set].publish()
-		if len(grants[set.key]) == 0 {
+		if grants[set.key].Len() == 0 {
 			delete(grants, set.key)
 			delete(m.grantSets, set)
 		}
@@ -118,10 +149,8 @@ func (m *merger) result(shared *part) *Result {
 	out.Grants, out.Ingresses, out.HTTPRoutes = m.grants, m.ingresses, m.routes
 	out.Table = new(*shared.out.Table)
 	out.Table.Certificates = m.certificates.publish()
-	out.Table.Passwords, out.Table.Listeners = nil, nil
-	if len(m.passwords.items) > 0 {
-		out.Table.Passwords = m.passwords.publish()
-	}
+	out.Table.Passwords = m.passwords.publish()
+	out.Table.Listeners = nil
 	for i, l := range shared.out.Table.Listeners {
 		if merged := m.listeners[i]; merged.open > 0 {
 			l.Hosts, l.Optional = merged.hosts, merged.required == 0
@@ -145,52 +174,47 @@ func (m *merger) result(shared *part) *Result {
 
 // union is that of several maps, with reference counts and copy on write.
 type union[K comparable, V any] struct {
-	items  map[K]V
+	items  cowmap.Map[K, V]
 	counts map[K]int
 	// published says that a Result has items.
 	published bool
 }
 
 // count adds the items if sign is 1, and removes them if sign is -1. The value that was added last stays.
-func (u *union[K, V]) count(items map[K]V, sign int) {
-	if u.items == nil {
-		u.items, u.counts = map[K]V{}, map[K]int{}
+func (u *union[K, V]) count(items cowmap.Map[K, V], sign int) {
+	if u.counts == nil {
+		u.counts = map[K]int{}
 	}
-	for key, value := range items {
+	for key, value := range items.All() {
 		u.counts[key] += sign
-		old, known := u.items[key]
+		old, known := u.items.Lookup(key)
 		switch {
 		case u.counts[key] == 0:
 			delete(u.counts, key)
-			delete(u.writable(), key)
+			u.writable().Delete(key)
 		case sign > 0 && (!known || !reflect.DeepEqual(old, value)):
-			u.writable()[key] = value
+			u.writable().Set(key, value)
 		}
 	}
 }
 
-func (u *union[K, V]) writable() map[K]V {
+func (u *union[K, V]) writable() *cowmap.Map[K, V] {
 	if u.published {
-		u.items, u.published = maps.Clone(u.items), false
+		u.items = u.items.Clone()
+		u.published = false
 	}
-	return u.items
+	return &u.items
 }
 
-func (u *union[K, V]) publish() map[K]V {
+func (u *union[K, V]) publish() cowmap.Map[K, V] {
 	u.published = true
 	return u.items
 }
 
-// replaceSorted returns a sorted list without the items of the old parts, and with those of the fresh ones.
-func replaceSorted[T any](list []T, old, fresh []*part, itemsOf func(*part) []T, compare func(a, b T) int) []T {
-	sorted := func(parts []*part) (items []T) {
-		for _, p := range parts {
-			items = append(items, itemsOf(p)...)
-		}
-		slices.SortFunc(items, compare)
-		return items
-	}
-	removed, added := sorted(old), sorted(fresh)
+// replaceSorted returns a sorted list without the removed items, and with the added ones. It sorts those two.
+func replaceSorted[T any](list, removed, added []T, compare func(a, b T) int) []T {
+	slices.SortFunc(removed, compare)
+	slices.SortFunc(added, compare)
 	if len(removed)+len(added) == 0 {
 		return list
 	}

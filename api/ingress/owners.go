@@ -45,7 +45,7 @@ func (b *builder) assignOwners() ownership {
 		switch {
 		case s.weak:
 			weak = append(weak, s)
-		case o.previous[s.host.name] == s.owner || o.recorded[s.owner][wire.GrantedHosts][s.host.name]:
+		case o.previous[s.host.name] == s.owner || o.recorded[s.owner][wire.GrantedHosts].Has(s.host.name):
 			owners = append(owners, s)
 		case o.inherits(s):
 			heirs = append(heirs, s)
@@ -76,7 +76,7 @@ func previousOwners(recorded map[string]Grants) map[string]string {
 	namespaces := slices.Sorted(maps.Keys(recorded))
 	for _, key := range []string{releasedHosts, wire.GrantedHosts} { // a name that is handed over is in both
 		for _, namespace := range namespaces {
-			for name := range recorded[namespace][key] {
+			for name := range recorded[namespace][key].Keys() {
 				owners[name] = namespace
 			}
 		}
@@ -92,7 +92,7 @@ func (o ownership) inherits(s *site) bool {
 	if !known {
 		return false
 	}
-	sharedByGateway := previous == s.gateway && o.recorded[namespace][sharedHosts][s.host.name]
+	sharedByGateway := previous == s.gateway && o.recorded[namespace][sharedHosts].Has(s.host.name)
 	return previous == namespace || sharedByGateway
 }
 
@@ -190,14 +190,14 @@ func (b *builder) keepReleased(o ownership) {
 		switch owner := o.byName[name]; {
 		case !released:
 			// Records are written one by one. The name must be in one of them at all times.
-			if owner != previous && !o.recorded[owner][wire.GrantedHosts][name] {
+			if owner != previous && !o.recorded[owner][wire.GrantedHosts].Has(name) {
 				b.out.Grant(previous, releasedHosts, name)
 			}
 		case o.contested[name]:
 			contested = append(contested, name)
 			b.keepsWildcard = b.keepsWildcard || (isWildcard(name) && b.isGone(previous))
 		case isTooWide(name), b.isGone(previous):
-		case o.recorded[previous][wire.GrantedHosts][name]:
+		case o.recorded[previous][wire.GrantedHosts].Has(name):
 			recent = append(recent, name)
 		default:
 			earlier = append(earlier, name)

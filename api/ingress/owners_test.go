@@ -20,7 +20,8 @@ func TestAnOlderIngressCannotBeEditedToTakeAHost(t *testing.T) {
 	old.Spec.TLS = []networkingv1.IngressTLS{{SecretName: "tls"}}
 	c.expect("80 shop.example.com/ -> a/web")
 	c.expectProblem(old, ReasonHostConflict, false)
-	if _, certificates := c.lookup("443 shop.example.com/"); !slices.Equal(certificates, []string{"placeholder"}) || len(c.result.Table.Certificates)+len(c.result.Grants["b"]["secrets"]) > 0 {
+	secrets := c.result.Table.Certificates.Len() + c.result.Grants["b"]["secrets"].Len()
+	if _, certificates := c.lookup("443 shop.example.com/"); !slices.Equal(certificates, []string{"placeholder"}) || secrets > 0 {
 		t.Errorf("the host has the certificates %v, and the grants are %v", certificates, c.result.Grants)
 	}
 	c.Ingresses = c.Ingresses[:1]
@@ -107,7 +108,7 @@ func TestAReleasedNameStaysWithItsOwner(t *testing.T) {
 			for range 3 {
 				c.expect("80 shop.example.com/ -> 404")
 				c.expectProblem(waiting, ReasonHostConflict, false)
-				if got := c.result.Grants["staging"]["hosts"]; got != nil {
+				if got := c.result.Grants["staging"]["hosts"].Plain(); len(got) > 0 {
 					t.Fatalf("the issuer may certify %v for staging", got)
 				}
 			}

@@ -103,10 +103,7 @@ func (b *builder) grantPasswords(name Name) {
 	if name.Name == "" {
 		return
 	}
-	b.out.Secrets[name] = true
+	b.out.Secrets.Set(name, true)
 	b.out.Grant(name.Namespace, wire.GrantedSecrets, name.Name)
-	if b.out.Table.Passwords == nil {
-		b.out.Table.Passwords = map[string]map[string]string{}
-	}
-	b.out.Table.Passwords[name.String()] = b.passwords[name].Hashes
+	b.out.Table.Passwords.Set(name.String(), b.passwords[name].Hashes)
 }

@@ -35,8 +35,8 @@ type service struct {
 
 // service returns the zero value for one that does not exist.
 func (b *builder) service(name Name) service {
-	if b.out.Services[name] {
-		return b.services[name]
+	if s, known := b.services[name]; known {
+		return s
 	}
 	s := service{Service: b.Service(name)}
 	if s.Service != nil {
@@ -51,7 +51,8 @@ func (b *builder) service(name Name) service {
 		s.refusal = findProtection("Service "+name.Name, s.Annotations, true)
 		s.options = readServiceOptions(name, s.Annotations)
 	}
-	b.out.Services[name], b.services[name] = true, s
+	b.services[name] = s
+	b.out.Services.Set(name, true)
 	return s
 }
 
@@ -76,7 +77,7 @@ func (b *builder) backend(name Name, port networkingv1.ServiceBackendPort, proto
 	if len(s.Spec.IPFamilies) > 1 {
 		backend.Family = s.Spec.IPFamilies[0]
 	}
-	b.out.Backends[key] = backend
+	b.out.Backends.Set(key, backend)
 	return key, nil
 }
 

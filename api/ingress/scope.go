@@ -6,12 +6,9 @@ import (
 	"slices"
 	"strings"
 
-	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
-
-	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // A route is an Ingress or an HTTPRoute, with the host names through which it can affect others.
@@ -174,106 +171,6 @@ func sharedHostNames(in *Input, all scope) []string {
 		}
 	}
 	return hosts
-}
-
-// recordIndex has the leader's records by namespace and by host name.
-type recordIndex struct {
-	records []*corev1.ConfigMap
-	// byNamespace is replaced, not changed, because results have it.
-	byNamespace map[string]Grants
-	byHost      map[string][]grantKey
-	withPorts   map[string]bool // namespaces
-}
-
-// grantKey names one set of one namespace's Grants.
-type grantKey struct{ namespace, key string }
-
-// update reads the records that have changed. It returns the host names whose entries differ, and whether ports do.
-func (x *recordIndex) update(records []*corev1.ConfigMap) (hosts []string, portsChanged bool) {
-	if x.byNamespace == nil {
-		x.byNamespace, x.byHost, x.withPorts = map[string]Grants{}, map[string][]grantKey{}, map[string]bool{}
-	}
-	removed, added := diffLists(&x.records, records)
-	if len(removed)+len(added) == 0 {
-		return nil, false
-	}
-	old, now := byGrantsNamespace(removed), byGrantsNamespace(added)
-	for namespace := range old {
-		if now[namespace] == nil {
-			now[namespace] = nil // it is gone
-		}
-	}
-	x.byNamespace = maps.Clone(x.byNamespace)
-	for namespace, record := range now {
-		before, after := x.byNamespace[namespace], Grants(nil)
-		if record == nil {
-			delete(x.byNamespace, namespace)
-		} else {
-			after = parseGrants(record)
-			x.byNamespace[namespace] = after
-		}
-		for _, key := range []string{wire.GrantedHosts, releasedHosts, sharedHosts} {
-			hosts = append(hosts, x.indexHosts(grantKey{namespace, key}, before[key], after[key])...)
-		}
-		portsChanged = portsChanged || !maps.Equal(before[grantedPorts], after[grantedPorts])
-		delete(x.withPorts, namespace)
-		if len(after[grantedPorts]) > 0 {
-			x.withPorts[namespace] = true
-		}
-	}
-	slices.Sort(hosts)
-	return hosts, portsChanged
-}
-
-func byGrantsNamespace(records []*corev1.ConfigMap) map[string]*corev1.ConfigMap {
-	all := map[string]*corev1.ConfigMap{}
-	for _, record := range records {
-		if namespace, ok := GrantsNamespace(record); ok {
-			all[namespace] = record
-		}
-	}
-	return all
-}
-
-// indexHosts returns the names that are in only one of two versions of a set.
-func (x *recordIndex) indexHosts(set grantKey, before, after map[string]bool) (changed []string) {
-	for host := range after {
-		if !before[host] {
-			host = strings.Clone(host) // or it would keep this version of the record in memory
-			x.byHost[host] = append(x.byHost[host], set)
-			changed = append(changed, host)
-		}
-	}
-	if len(before)+len(changed) == len(after) {
-		return changed
-	}
-	for host := range before {
-		if after[host] {
-			continue
-		}
-		host = strings.Clone(host)
-		changed = append(changed, host)
-		if left := slices.DeleteFunc(x.byHost[host], func(k grantKey) bool { return k == set }); len(left) > 0 {
-			x.byHost[host] = left
-		} else {
-			delete(x.byHost, host)
-		}
-	}
-	return changed
-}
-
-// excerpt returns what a build of some host names reads.
-func (x *recordIndex) excerpt(hosts []string) map[string]Grants {
-	out := &Result{Grants: map[string]Grants{}}
-	for namespace := range x.withPorts {
-		out.Grants[namespace] = Grants{grantedPorts: x.byNamespace[namespace][grantedPorts]}
-	}
-	for _, host := range hosts {
-		for _, set := range x.byHost[host] {
-			out.Grant(set.namespace, set.key, host)
-		}
-	}
-	return out.Grants
 }
 
 // diffLists replaces *known with a copy of now, and returns the items that are in only one of them. It is fastest

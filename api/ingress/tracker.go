@@ -23,6 +23,8 @@ import (
 // builder.entangled has the exceptions, such as the limits, which connect routes with any names. While one of
 // them may apply, all routes are in the shared scope.
 //
+// Consecutive results share their maps (cowmap) and unchanged hosts. Only the sorted lists are copied whole.
+//
 // The zero value is ready for use. It is not safe for concurrent use.
 type Tracker struct {
 	// WithoutHosts leaves Listener.Hosts out of the tables, for callers that serve no requests.
@@ -235,7 +237,7 @@ func (t *Tracker) addParts(in *Input, scopes []scope, old []*part) bool {
 		t.remember(p)
 	}
 	t.merged.replace(old, t.parts[first:])
-	return len(t.merged.grants[wire.IngressNamespace][wire.GrantedSecrets]) < maxLastGood
+	return t.merged.grants[wire.IngressNamespace][wire.GrantedSecrets].Len() < maxLastGood
 }
 
 func (t *Tracker) withShared(s scope) (all scope) {

@@ -16,6 +16,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
+	"github.com/shepherd-project/shepherd/api/ingress/cowmap"
+	"github.com/shepherd-project/shepherd/api/ingress/routetable"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -27,9 +29,10 @@ func describe(t testing.TB, r *Result) (lines []string) {
 		lines = append(lines, what+" "+string(text))
 	}
 	table := *r.Table
-	table.Listeners, table.Certificates = nil, nil
-	for _, key := range slices.Sorted(maps.Keys(r.Table.Certificates)) {
-		private := r.Table.Certificates[key].Key
+	table.Listeners = nil
+	table.Certificates = cowmap.Map[string, routetable.Certificate]{}
+	for _, key := range slices.Sorted(r.Table.Certificates.Keys()) {
+		private := r.Table.Certificates.Get(key).Key
 		add("certificate", key, len(private), private[:min(len(private), 64)])
 	}
 	add("table", table)
@@ -42,7 +45,7 @@ func describe(t testing.TB, r *Result) (lines []string) {
 	add("backends", r.Backends)
 	add("grants", r.Grants)
 	add("recorded", r.Recorded)
-	add("names", fmt.Sprint(r.Services), fmt.Sprint(r.Secrets), r.Settings.Problem)
+	add("names", fmt.Sprint(r.Services.Plain()), fmt.Sprint(r.Secrets.Plain()), r.Settings.Problem)
 	for _, i := range r.Ingresses {
 		add("Ingress", fmt.Sprintf("%p", i.Object), i.Object.Name, i.Ports, i.Problems, i.BackendsOptional)
 	}
@@ -356,10 +359,11 @@ func TestATrackerAppliesTheLimitsToTheSum(t *testing.T) {
 	if update(); tracker.whole {
 		t.Error("all routes are still built together")
 	}
-	released := Grants{releasedHosts: {}}
+	var names cowmap.Set[string]
 	for n := range maxReleasedBytes / 200 {
-		released[releasedHosts][fmt.Sprintf("%0200d.org", n)] = true
+		names.Set(fmt.Sprintf("%0200d.org", n), true)
 	}
+	released := Grants{releasedHosts: names}
 	c.Records = []*corev1.ConfigMap{{Data: released.Data(), ObjectMeta: metav1.ObjectMeta{
 		Name: wire.IngressGrantsName("b"), Labels: map[string]string{wire.LabelIngress: wire.IngressGrants}}}}
 	update()

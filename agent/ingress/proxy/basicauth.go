@@ -71,7 +71,7 @@ func (c *passwordChecker) isGood(digest passwordDigest, add bool) bool {
 }
 
 func (x *accessCheck) checkPassword(a *routetable.BasicAuth) denial {
-	users := x.routes.passwords[a.Passwords]
+	users := x.routes.passwords.Get(a.Passwords)
 	if len(users) == 0 {
 		return x.broken(http.StatusServiceUnavailable, "This route has no usable passwords. Its owner finds the reason with sheepctl describe.")
 	}

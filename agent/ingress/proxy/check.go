@@ -114,7 +114,7 @@ func (s *Server) checkURL(route string, target *url.URL, named routetable.NamedP
 	}
 	if to := l.passthrough(hostName(target.Host)); to != nil && to.Route == route {
 		// The backend may want a client certificate, or speak another protocol.
-		return checkConnection(routes.backends[to.Backend], timeout), "", nil
+		return checkConnection(routes.backends.Get(to.Backend), timeout), "", nil
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -176,12 +176,12 @@ func (r *routes) admitsNobody(rule *routetable.Rule) bool {
 	switch {
 	case a == nil, a.Any:
 		return false
-	case a.Basic != nil && len(r.passwords[a.Basic.Passwords]) == 0:
+	case a.Basic != nil && len(r.passwords.Get(a.Basic.Passwords)) == 0:
 		return true
 	case a.External == nil:
 		return false
 	}
-	auth := r.backends[a.External.Backend]
+	auth := r.backends.Get(a.External.Backend)
 	return auth == nil || len(auth.set.Load().usable) == 0
 }
 

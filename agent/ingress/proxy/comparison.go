@@ -140,7 +140,7 @@ func (c *comparison) pair(r *routes) {
 	defer c.mu.Unlock()
 	previous := c.pairings
 	c.pairings = map[*backend]*pairing{}
-	for key, b := range r.backends {
+	for key, b := range r.backends.All() {
 		service, _, _ := strings.Cut(key, ":")
 		namespace, name, _ := strings.Cut(service, "/")
 		if namespace != c.watch.Namespace || !slices.Contains(c.watch.Services, name) {

@@ -111,7 +111,7 @@ func (c siteCompiler) use(kind dependencyKind, key string) {
 
 func (c siteCompiler) backendOf(key string) *backend {
 	c.use(onBackend, key)
-	return c.backends[key]
+	return c.backends.Get(key)
 }
 
 func (c siteCompiler) countersFor(route string) *counters {

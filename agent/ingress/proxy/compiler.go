@@ -8,16 +8,17 @@ import (
 	"regexp"
 	"slices"
 
+	"github.com/shepherd-project/shepherd/api/ingress/cowmap"
 	"github.com/shepherd-project/shepherd/api/ingress/routetable"
 )
 
 // compiler turns each table into routes. It compares the table with the last one, and compiles only the sites that
 // have changed or that use something which has. It is not safe for concurrent use.
 type compiler struct {
-	// These describe the last table. Its routes have sites and backends, so a change copies those maps.
+	// These describe the last table. Its routes have sites and backends, so a change clones those maps.
 	table        *routetable.Table
-	sites        map[string]*compiledSite
-	backends     map[string]*backend
+	sites        cowmap.Map[string, *compiledSite]
+	backends     cowmap.Map[string, *backend]
 	certificates map[string]*tls.Certificate
 
 	// users has the names of the sites that refer to something, whether it exists or not.
@@ -52,8 +53,7 @@ type pattern struct {
 
 func newCompiler() *compiler {
 	return &compiler{
-		table: &routetable.Table{}, sites: map[string]*compiledSite{}, backends: map[string]*backend{},
-		certificates: map[string]*tls.Certificate{}, users: map[dependency]map[string]bool{},
+		table: &routetable.Table{}, certificates: map[string]*tls.Certificate{}, users: map[dependency]map[string]bool{},
 		counters: map[string]*counters{}, patterns: map[string]pattern{}, unrouted: &counters{},
 		warnings: map[string][]string{}, passthroughs: map[netip.AddrPort]int{},
 	}
@@ -67,18 +67,17 @@ func (c *compiler) compile(t *routetable.Table) *routes {
 	stale, old := staleSites{}, *c.table
 	if !slices.EqualFunc(old.Listeners, t.Listeners, sameSocket) { // a patch pairs listeners by their index
 		old.Listeners = nil
-		for name := range c.sites {
+		for name := range c.sites.Keys() {
 			stale[name] = nil
 		}
 	}
 	patch := routetable.Diff(&old, t)
 	c.table = t
+	c.sites = c.sites.Clone()
+	c.backends = c.backends.Clone()
 	warnings := c.updateCertificates(patch.Certificates, stale)
 	c.updateBackends(patch.Backends, stale)
 	c.updateHosts(&old, patch, stale)
-	if len(stale) > 0 {
-		c.sites = maps.Clone(c.sites)
-	}
 	var replaced []*compiledSite
 	for name, hosts := range stale {
 		replaced = append(replaced, c.replaceSite(name, hosts))
@@ -114,7 +113,7 @@ func (c *compiler) markStale(name string, stale staleSites) {
 		return
 	}
 	stale[name] = nil
-	if s := c.sites[name]; s != nil {
+	if s := c.sites.Get(name); s != nil {
 		for _, h := range s.hosts {
 			stale[name] = append(stale[name], h.hostSource)
 		}
@@ -149,19 +148,12 @@ func (c *compiler) updateCertificates(patch routetable.MapPatch[routetable.Certi
 
 // updateBackends changes endpoints in place. A site only knows whether a backend exists, and whether it is served.
 func (c *compiler) updateBackends(patch routetable.MapPatch[routetable.Backend], stale staleSites) {
-	published := c.backends
-	writable := func() map[string]*backend {
-		if routetable.SameMap(c.backends, published) {
-			c.backends = maps.Clone(published)
-		}
-		return c.backends
-	}
 	for key, source := range patch.Set {
-		b := c.backends[key]
+		b := c.backends.Get(key)
 		isNew, wasServed := b == nil, b.isServed()
 		if isNew {
 			b = &backend{key: key}
-			writable()[key] = b
+			c.backends.Set(key, b)
 		}
 		b.update(source)
 		if isNew || wasServed != b.isServed() {
@@ -169,7 +161,7 @@ func (c *compiler) updateBackends(patch routetable.MapPatch[routetable.Backend],
 		}
 	}
 	for _, key := range patch.Removed {
-		delete(writable(), key)
+		c.backends.Delete(key)
 		c.markUsers(dependency{onBackend, key}, stale)
 	}
 }
@@ -197,7 +189,7 @@ func (c *compiler) updateHosts(old *routetable.Table, patch *routetable.Patch, s
 
 // replaceSite returns the previous site, which is empty if there was none. A site without hosts is removed.
 func (c *compiler) replaceSite(name string, hosts []hostSource) *compiledSite {
-	previous := c.sites[name]
+	previous := c.sites.Get(name)
 	if previous == nil {
 		previous = &compiledSite{}
 	}
@@ -205,13 +197,13 @@ func (c *compiler) replaceSite(name string, hosts []hostSource) *compiledSite {
 		delete(c.users[d], name)
 	}
 	c.countPassthroughs(previous, -1)
-	delete(c.sites, name)
+	c.sites.Delete(name)
 	delete(c.warnings, name)
 	if len(hosts) == 0 {
 		return previous
 	}
 	s := c.compileSite(name, hosts, previous)
-	c.sites[name] = s
+	c.sites.Set(name, s)
 	c.countPassthroughs(s, 1)
 	return previous
 }

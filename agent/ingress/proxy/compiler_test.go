@@ -5,6 +5,8 @@ import (
 	"maps"
 	"math/rand/v2"
 	"net/netip"
+	"reflect"
+	"runtime"
 	"slices"
 	"testing"
 
@@ -28,7 +30,7 @@ func randomHost(random *rand.Rand, name string) routetable.Host {
 // changedTable returns a table with one random change, which shares the rest with the old one.
 func changedTable(random *rand.Rand, old *routetable.Table, certificates []routetable.Certificate) *routetable.Table {
 	t := *old
-	t.Listeners, t.Backends, t.Certificates = slices.Clone(t.Listeners), maps.Clone(t.Backends), maps.Clone(t.Certificates)
+	t.Listeners, t.Backends, t.Certificates = slices.Clone(t.Listeners), t.Backends.Clone(), t.Certificates.Clone()
 	l := &t.Listeners[random.IntN(len(t.Listeners))]
 	backend, certificate := fmt.Sprint("backend", random.IntN(4)), fmt.Sprint("certificate", random.IntN(4))
 	switch step := random.IntN(20); step {
@@ -37,13 +39,13 @@ func changedTable(random *rand.Rand, old *routetable.Table, certificates []route
 	case 1:
 		slices.Reverse(t.Listeners)
 	case 2:
-		delete(t.Backends, backend)
+		t.Backends.Delete(backend)
 	case 3, 4:
-		t.Backends[backend] = routetable.Backend{Endpoints: ready(netip.MustParseAddrPort("127.0.0.1:1"))[:step-3]}
+		t.Backends.Set(backend, routetable.Backend{Endpoints: ready(netip.MustParseAddrPort("127.0.0.1:1"))[:step-3]})
 	case 5:
-		delete(t.Certificates, certificate)
+		t.Certificates.Delete(certificate)
 	case 6, 7:
-		t.Certificates[certificate] = certificates[step-6]
+		t.Certificates.Set(certificate, certificates[step-6])
 	default:
 		h := randomHost(random, []string{"", "a.test", "b.test", "*.test", "*.test"}[random.IntN(5)])
 		h.SingleLabel = h.Name == "*.test" && random.IntN(2) == 0
@@ -62,7 +64,7 @@ func describeCompiled(c *compiler, r *routes) []string {
 	for address, l := range r.listeners {
 		add(address, l.tls, l.anyPassthrough)
 	}
-	for _, s := range r.sites {
+	for _, s := range r.sites.All() {
 		for _, h := range s.hosts {
 			where := fmt.Sprint(h.listener, h.Key())
 			add(where, h.passthrough != nil, len(h.Rules))
@@ -71,7 +73,7 @@ func describeCompiled(c *compiler, r *routes) []string {
 			}
 			for i := range h.Rules {
 				u := h.rules[&h.Rules[i]]
-				isCurrent := u.targets[0].backend == r.backends[u.targets[0].Backend] && u.counters == c.counters[u.Route]
+				isCurrent := u.targets[0].backend == r.backends.Get(u.targets[0].Backend) && u.counters == c.counters[u.Route]
 				add(where, i, u.Route, u.Match.Path, u.Response != nil, isCurrent)
 			}
 		}
@@ -79,7 +81,7 @@ func describeCompiled(c *compiler, r *routes) []string {
 			add(key, t.unserved, len(t.backends))
 		}
 	}
-	add(slices.Sorted(maps.Keys(c.counters)), slices.Sorted(maps.Keys(c.patterns)), slices.Sorted(maps.Keys(r.backends)), c.users)
+	add(slices.Sorted(maps.Keys(c.counters)), slices.Sorted(maps.Keys(c.patterns)), slices.Sorted(r.backends.Keys()), c.users)
 	slices.Sort(lines)
 	return lines
 }
@@ -87,10 +89,7 @@ func describeCompiled(c *compiler, r *routes) []string {
 func TestCompiledChangesEqualACompilationFromNothing(t *testing.T) {
 	certificates := []routetable.Certificate{selfSigned("a"), selfSigned("b")}
 	random, c := rand.New(rand.NewPCG(1, 2)), newCompiler()
-	table := &routetable.Table{
-		Listeners: []routetable.Listener{{Port: 80}, {Port: 443, TLS: true}},
-		Backends:  map[string]routetable.Backend{}, Certificates: map[string]routetable.Certificate{},
-	}
+	table := &routetable.Table{Listeners: []routetable.Listener{{Port: 80}, {Port: 443, TLS: true}}}
 	for step := range 500 {
 		for range 1 + random.IntN(3) {
 			table = changedTable(random, table, certificates)
@@ -102,9 +101,47 @@ func TestCompiledChangesEqualACompilationFromNothing(t *testing.T) {
 	}
 }
 
+// Only the listener's sorted hosts are copied whole.
+func TestANewSiteCopiesNoMap(t *testing.T) {
+	const few, many = 200, 2000
+	const changes = 64 // so that each map is merged once
+	bytesPerChange := func(sites int) int {
+		c, table := newCompiler(), &routetable.Table{Listeners: []routetable.Listener{{Port: 80}}}
+		add := func(count int) {
+			run := routetable.HostRun{Count: len(table.Listeners[0].Hosts)}
+			patch := routetable.Patch{Rest: routetable.Table{Listeners: []routetable.Listener{{Port: 80}}}}
+			patch.Backends.Set = map[string]routetable.Backend{}
+			for i := range count {
+				name := fmt.Sprintf("%04d.test", run.Count+i)
+				run.New = append(run.New, routetable.Host{Name: name, Rules: []routetable.Rule{{Targets: []routetable.Target{{Backend: name}}}}})
+				patch.Backends.Set[name] = routetable.Backend{}
+			}
+			patch.Hosts = [][]routetable.HostRun{{run}}
+			table = must(patch.Apply(table))
+			c.compile(table)
+		}
+		add(sites)
+		add(1) // this merges the maps of the first table
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		for range changes {
+			add(1)
+		}
+		runtime.ReadMemStats(&after)
+		return int(after.TotalAlloc-before.TotalAlloc) / changes
+	}
+	growth := (bytesPerChange(many) - bytesPerChange(few)) / (many - few)
+	budget := int(reflect.TypeFor[routetable.Host]().Size()) + 24
+	t.Logf("a new site allocates %d bytes for each other site", growth)
+	if growth > budget {
+		t.Errorf("the budget is %d bytes", budget)
+	}
+}
+
 func TestOneChangedHostIsCompiledAlone(t *testing.T) {
 	allocations := func(hosts int) float64 {
-		table := routetable.Table{Listeners: []routetable.Listener{{Port: 80}}, Backends: map[string]routetable.Backend{"web": {}}}
+		table := routetable.Table{Listeners: []routetable.Listener{{Port: 80}}}
+		table.Backends.Set("web", routetable.Backend{})
 		for i := range hosts {
 			host := routetable.Host{Name: fmt.Sprintf("%04d.test", i), Rules: []routetable.Rule{toWeb}}
 			table.Listeners[0].Hosts = append(table.Listeners[0].Hosts, host)

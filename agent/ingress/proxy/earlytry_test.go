@@ -61,7 +61,7 @@ func (m *mortal) silenceConnections(silent bool) {
 
 // aimAt makes round robin choose an endpoint next, and returns it.
 func (f *fixture) aimAt(index int) *endpoint {
-	b := f.server.routes.Load().backends["web"]
+	b := f.server.routes.Load().backends.Get("web")
 	usable := b.set.Load().usable
 	b.turn.Store(uint64(index + len(usable) - 1))
 	return usable[index]
@@ -114,7 +114,7 @@ func TestAnyRequestLeavesAnUnansweredConnect(t *testing.T) {
 		}
 	}
 	e := f.aimAt(0)
-	c, last, err := dialBackend(f.server.routes.Load().backends["web"])
+	c, last, err := dialBackend(f.server.routes.Load().backends.Get("web"))
 	if err != nil || last.addrPort.Addr().String() != "127.0.0.1" || e.failing.Load() {
 		t.Fatalf("a TLS passthrough has ended at %s with %v; the endpoint counts as failing: %t", last.address, err, e.failing.Load())
 	}
@@ -130,7 +130,7 @@ func TestOnlyReadsLeaveWithoutAnACK(t *testing.T) {
 				f := newFixture(t)
 				f.keepConnections()
 				setEndpoints := func(addresses ...netip.AddrPort) {
-					f.table.Backends["web"] = routetable.Backend{Protocol: protocol, Endpoints: ready(addresses...)}
+					f.table.Backends.Set("web", routetable.Backend{Protocol: protocol, Endpoints: ready(addresses...)})
 					f.apply()
 				}
 				setEndpoints(m.address)

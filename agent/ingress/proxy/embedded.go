@@ -31,7 +31,7 @@ func (e *Embedded) Set(table *routetable.Table) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	compiled := s.compiler.compile(table)
-	for _, b := range compiled.backends {
+	for _, b := range compiled.backends.All() {
 		for _, endpoint := range b.set.Load().all {
 			endpoint.probing.Store(true) // a probe needs a socket
 		}

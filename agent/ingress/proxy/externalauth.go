@@ -20,7 +20,7 @@ func (x *accessCheck) checkExternal(a *routetable.ExternalAuth) denial {
 	if x.expanded > maxExpandedBytes {
 		return func() { x.expandedTooMuch() }
 	}
-	response, err := x.askBackend(x.routes.backends[a.Backend], out)
+	response, err := x.askBackend(x.routes.backends.Get(a.Backend), out)
 	if err != nil {
 		x.failure = "external authentication: " + err.Error()
 		return x.broken(http.StatusInternalServerError, "The authentication service cannot be reached.")

@@ -38,7 +38,8 @@ func newFixture(t *testing.T, endpoints ...netip.AddrPort) *fixture {
 	f := &fixture{t: t, server: newServer(1000, newAccessLog(filepath.Join(t.TempDir(), LogFile))), address: l.Addr().String(), client: clientFrom(t, "127.0.0.1")}
 	f.table = routetable.Table{Version: routetable.Version, Listeners: []routetable.Listener{{
 		Port: addressOf(l.Addr()).Port(), Hosts: []routetable.Host{{Rules: []routetable.Rule{toWeb}}},
-	}}, Backends: map[string]routetable.Backend{"web": {Endpoints: ready(endpoints...)}}}
+	}}}
+	f.table.Backends.Set("web", routetable.Backend{Endpoints: ready(endpoints...)})
 	must(f.server.apply(f.copyOfTable(), []*net.TCPListener{l}))
 	t.Cleanup(func() {
 		f.server.drain()
@@ -73,7 +74,7 @@ func (f *fixture) setRules(rules ...routetable.Rule) (warnings []string) {
 }
 
 func (f *fixture) setEndpoints(endpoints ...routetable.Endpoint) {
-	f.table.Backends["web"] = routetable.Backend{Endpoints: endpoints}
+	f.table.Backends.Set("web", routetable.Backend{Endpoints: endpoints})
 	f.apply()
 }
 

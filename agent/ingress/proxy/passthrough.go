@@ -35,7 +35,7 @@ func (s *Server) passThrough(c *conn, r *routes, l *listener) bool {
 	}
 	status, written := http.StatusForbidden, int64(0)
 	if !c.excess && admitsSource(&to.Sources, c.peer) {
-		backend, e, err := dialBackend(r.backends[to.Backend])
+		backend, e, err := dialBackend(r.backends.Get(to.Backend))
 		status = http.StatusSwitchingProtocols
 		if err != nil {
 			status = http.StatusBadGateway

@@ -52,7 +52,7 @@ func TestBodyStaysEndedWhenTheResponseBegins(t *testing.T) {
 
 func TestEndpointReturnsAfterAProbe(t *testing.T) {
 	f := newFixture(t, serve(t, says("a")), serve(t, says("b")))
-	f.server.routes.Load().backends["web"].set.Load().usable[0].failing.Store(true)
+	f.server.routes.Load().backends.Get("web").set.Load().usable[0].failing.Store(true)
 	testenv.Until(t, "a request to the endpoint", func() bool { return f.send("GET", "/", nil) == "200 a" })
 }
 
@@ -103,7 +103,7 @@ func TestResetHTTP2StreamIsNotRepeated(t *testing.T) {
 		}
 	}()
 	f := newFixture(t)
-	f.table.Backends["web"] = routetable.Backend{Protocol: routetable.H2C, Endpoints: ready(addressOf(l.Addr()))}
+	f.table.Backends.Set("web", routetable.Backend{Protocol: routetable.H2C, Endpoints: ready(addressOf(l.Addr()))})
 	f.apply()
 	want(t, f.send("POST", "/", nil), "502")
 	want(t, f.send("POST", "/", strings.NewReader("!")), "502")
@@ -116,7 +116,8 @@ func TestHTTPSBackend(t *testing.T) {
 	backend := httptest.NewTLSServer(says("secure"))
 	defer backend.Close()
 	f := newFixture(t)
-	f.table.Backends["web"] = routetable.Backend{Protocol: routetable.HTTPS, Endpoints: ready(refusing(t), addressOf(backend.Listener.Addr()))}
+	endpoints := ready(refusing(t), addressOf(backend.Listener.Addr()))
+	f.table.Backends.Set("web", routetable.Backend{Protocol: routetable.HTTPS, Endpoints: endpoints})
 	f.apply()
 	for range 2 {
 		want(t, f.send("POST", "/", strings.NewReader("!")), "200 secure!")

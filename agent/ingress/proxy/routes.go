@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/shepherd-project/shepherd/api/ingress/cowmap"
 	"github.com/shepherd-project/shepherd/api/ingress/routetable"
 )
 
@@ -15,10 +16,10 @@ import (
 // Both share the sites and the backends that have not changed.
 type routes struct {
 	listeners  map[netip.AddrPort]*listener
-	sites      map[string]*compiledSite // by routetable.HostKey.Name
-	backends   map[string]*backend
+	sites      cowmap.Map[string, *compiledSite] // by routetable.HostKey.Name
+	backends   cowmap.Map[string, *backend]
 	challenges map[challengeKey]string
-	passwords  map[string]map[string]string
+	passwords  cowmap.Map[string, map[string]string]
 	// unrouted counts the requests that no rule has taken.
 	unrouted *counters
 
@@ -45,10 +46,10 @@ type listener struct {
 	router         *routetable.Router
 	// address finds the listener's hosts among those of sites.
 	address netip.AddrPort
-	sites   map[string]*compiledSite
+	sites   cowmap.Map[string, *compiledSite]
 }
 
-func newListener(from *routetable.Listener, sites map[string]*compiledSite, anyPassthrough bool) *listener {
+func newListener(from *routetable.Listener, sites cowmap.Map[string, *compiledSite], anyPassthrough bool) *listener {
 	l := &listener{port: from.Port, tls: from.TLS, anyPassthrough: anyPassthrough, address: ListenAddress(from), sites: sites}
 	l.router = routetable.RouterOver(func(key routetable.HostKey) *routetable.HostMatcher {
 		if h := l.host(key); h != nil {
@@ -61,7 +62,7 @@ func newListener(from *routetable.Listener, sites map[string]*compiledSite, anyP
 
 // host returns nil if the listener has no such host.
 func (l *listener) host(key routetable.HostKey) *compiledHost {
-	if s := l.sites[key.Name]; s != nil {
+	if s := l.sites.Get(key.Name); s != nil {
 		for _, h := range s.hosts {
 			if h.listener == l.address && h.Key() == key {
 				return h

@@ -15,6 +15,7 @@ import (
 	"github.com/gorilla/websocket"
 	"github.com/pires/go-proxyproto"
 
+	"github.com/shepherd-project/shepherd/api/ingress/cowmap"
 	"github.com/shepherd-project/shepherd/api/ingress/routetable"
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
@@ -79,7 +80,7 @@ func TestFiltersAndWeights(t *testing.T) {
 		t.Error("the response header was not removed")
 	}
 
-	f.table.Backends["empty"] = routetable.Backend{}
+	f.table.Backends.Set("empty", routetable.Backend{})
 	f.setRules(routetable.Rule{Targets: []routetable.Target{{Backend: "web", Weight: 3}, {Backend: "missing", Weight: 1}, {Backend: "empty"}}})
 	statuses := map[string]int{}
 	for range 400 {
@@ -159,7 +160,7 @@ func TestTLS(t *testing.T) {
 		certificate routetable.Certificate
 		name        string
 	}{{selfSigned("first"), "first"}, {routetable.Certificate{}, "first"}, {selfSigned("renewed"), "renewed"}, {routetable.Certificate{Chain: []byte("?")}, "renewed"}} {
-		f.table.Certificates = map[string]routetable.Certificate{"c": step.certificate}
+		f.table.Certificates = cowmap.Of(map[string]routetable.Certificate{"c": step.certificate})
 		f.apply()
 		want(t, fetch("shop.test"), "["+step.name+"] HTTP/2.0 200 web")
 	}

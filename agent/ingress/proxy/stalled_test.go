@@ -14,7 +14,7 @@ func TestNewRequestsAvoidAFrozenEndpoint(t *testing.T) {
 	frozen := must(net.Listen("tcp", "127.0.0.1:0"))
 	defer frozen.Close()
 	f := newFixture(t, addressOf(frozen.Addr()))
-	endpoint := f.server.routes.Load().backends["web"].set.Load().usable[0]
+	endpoint := f.server.routes.Load().backends.Get("web").set.Load().usable[0]
 	waiting := make(chan string, 1)
 	go func() { waiting <- f.send("GET", "/", nil) }()
 	testenv.Until(t, "a stalled endpoint", endpoint.stalled.Load)

@@ -51,7 +51,7 @@ func (s *Server) stats() *Stats {
 		Retries: s.retries.Load(), DroppedLogLines: s.log.dropped.Load(), Routes: map[string]RouteStats{}}
 	routes := s.routes.Load()
 	all := map[string]*counters{"": routes.unrouted}
-	for _, site := range routes.sites {
+	for _, site := range routes.sites.All() {
 		maps.Copy(all, site.counters)
 	}
 	for route, c := range all {

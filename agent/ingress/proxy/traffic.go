@@ -302,7 +302,7 @@ func (s *compiledSite) forgetRepaired(previous *compiledSite) {
 
 func (s *Server) traffic(now time.Time) *routetable.Traffic {
 	out := &routetable.Traffic{Process: processStart.Format(time.RFC3339Nano)}
-	for _, site := range s.routes.Load().sites {
+	for _, site := range s.routes.Load().sites.All() {
 		for key, t := range site.traffic {
 			if counts, used := t.read(now); used {
 				counts.RuleKey = key

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/shepherd-project/shepherd/api/ingress/cowmap"
 	"github.com/shepherd-project/shepherd/api/ingress/routetable"
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
@@ -32,7 +33,7 @@ func openTunnel(t *testing.T, kind string, change func(*routetable.Table)) (clie
 	switch kind {
 	case "upgrade with TLS":
 		front.TLS, front.Hosts[0].Certificates = true, []string{"web"}
-		f.table.Certificates = map[string]routetable.Certificate{"web": selfSigned("web")}
+		f.table.Certificates = cowmap.Of(map[string]routetable.Certificate{"web": selfSigned("web")})
 	case "passthrough":
 		front.TLS, front.Hosts[0].Passthrough = true, &routetable.Passthrough{Backend: "web"}
 	}

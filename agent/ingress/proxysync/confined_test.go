@@ -33,7 +33,8 @@ func TestTheConfinedProxyBuffersAndPassesThrough(t *testing.T) {
 	for scheme, backend := range map[string]*httptest.Server{"http": httptest.NewServer(lengths), "https": httptest.NewTLSServer(lengths)} {
 		defer backend.Close()
 		table := n.table(routetable.Rule{Targets: []routetable.Target{{Backend: "web", Weight: 1}}})
-		table.Backends = map[string]routetable.Backend{"web": {Endpoints: []routetable.Endpoint{{Address: netip.MustParseAddrPort(backend.Listener.Addr().String()), Ready: true}}}}
+		endpoint := routetable.Endpoint{Address: netip.MustParseAddrPort(backend.Listener.Addr().String()), Ready: true}
+		table.Backends.Set("web", routetable.Backend{Endpoints: []routetable.Endpoint{endpoint}})
 		want := "1048576 1048576 <nil>"
 		if l := &table.Listeners[0]; scheme == "https" {
 			l.TLS, l.Hosts[0].Passthrough, want = true, &routetable.Passthrough{Backend: "web"}, "-1 1048576 <nil>"

@@ -17,10 +17,14 @@ import (
 // would not have sent there. A host whose restrictions do not fit is closed, which needs no space.
 func restrict(frozen, wanted *routetable.Table, limit int64) *routetable.Table {
 	out := *frozen
-	out.Listeners, out.Passwords = slices.Clone(frozen.Listeners), maps.Clone(frozen.Passwords)
-	for key, users := range frozen.Passwords { // a password that was changed or removed ends
-		out.Passwords[key] = maps.Clone(users)
-		maps.DeleteFunc(out.Passwords[key], func(user, hash string) bool { return wanted.Passwords[key][user] != hash })
+	out.Listeners = slices.Clone(frozen.Listeners)
+	out.Passwords = frozen.Passwords.Clone()
+	for key, users := range frozen.Passwords.All() { // a password that was changed or removed ends
+		kept := maps.Clone(users)
+		maps.DeleteFunc(kept, func(user, hash string) bool { return wanted.Passwords.Get(key)[user] != hash })
+		if len(kept) < len(users) {
+			out.Passwords.Set(key, kept)
+		}
 	}
 	budget := max(0, remaining(reflect.ValueOf(frozen), limit))
 	// The hosts that are served get the space first.

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/shepherd-project/shepherd/api/ingress/cowmap"
 	"github.com/shepherd-project/shepherd/api/ingress/routetable"
 )
 
@@ -54,13 +55,13 @@ func TestAFrozenTableGetsNewRestrictions(t *testing.T) {
 
 	// A refusal that the table has already is not added again.
 	both := table(hosts{{Rules: rules{protected, web, refused}}})
-	both.Passwords = map[string]map[string]string{"users": {"alice": "1", "bob": "2"}}
+	both.Passwords = cowmap.Of(map[string]map[string]string{"users": {"alice": "1", "bob": "2"}})
 	if got := restrict(both, both, maxTableBytes); !reflect.DeepEqual(got, both) {
 		t.Errorf("without changes, table = %+v, want %+v", got, both)
 	}
 	changed := *both
-	changed.Passwords = map[string]map[string]string{"users": {"alice": "1", "bob": "3"}}
-	if got := restrict(both, &changed, maxTableBytes).Passwords["users"]; !reflect.DeepEqual(got, map[string]string{"alice": "1"}) {
+	changed.Passwords = cowmap.Of(map[string]map[string]string{"users": {"alice": "1", "bob": "3"}})
+	if got := restrict(both, &changed, maxTableBytes).Passwords.Get("users"); !reflect.DeepEqual(got, map[string]string{"alice": "1"}) {
 		t.Errorf("after bob's password has changed, users = %v, want only alice", got)
 	}
 	if r := withheld(protected); r.Level != 0 || r.Targets != nil || r.Response.Status != 503 {

@@ -21,7 +21,8 @@ func withHost(table *routetable.Table, name string) *routetable.Table {
 }
 
 func TestOnlyAProxyThatKnowsPatchesGetsThem(t *testing.T) {
-	known := &routetable.Table{Listeners: []routetable.Listener{{}}, Certificates: map[string]routetable.Certificate{"a": {Chain: []byte("a")}}}
+	known := &routetable.Table{Listeners: []routetable.Listener{{}}}
+	known.Certificates.Set("a", routetable.Certificate{Chain: []byte("a")})
 	next := withHost(known, "new")
 	if r := (&process{patches: true}).requestFor(next); r.Table != next || r.Patch != nil {
 		t.Errorf("a new proxy gets %+v", r)
@@ -30,7 +31,7 @@ func TestOnlyAProxyThatKnowsPatchesGetsThem(t *testing.T) {
 		t.Errorf("a proxy with a table gets %+v", r)
 	}
 	r := (&process{table: known}).requestFor(next)
-	if c, listed := r.Table.Certificates["a"]; r.Patch != nil || !listed || c.Chain != nil {
+	if c, listed := r.Table.Certificates.Lookup("a"); r.Patch != nil || !listed || c.Chain != nil {
 		t.Errorf("an earlier proxy gets %+v", r.Table)
 	}
 }

@@ -169,7 +169,7 @@ func (p *process) requestFor(table *routetable.Table) *proxy.Request {
 	case p.patches:
 		return &proxy.Request{Patch: routetable.Diff(p.table, table)}
 	}
-	known := func(key string, c routetable.Certificate) bool { return p.table.Certificates[key].Equal(c) }
+	known := func(key string, c routetable.Certificate) bool { return p.table.Certificates.Get(key).Equal(c) }
 	return &proxy.Request{Table: table.WithoutCertificates(known)}
 }
 

@@ -7,7 +7,7 @@
 // and it gets every new table until its last connection has ended.
 //
 // The proxy and the saved table get patches, because encoding and decoding the whole table would be most of a
-// change's cost. The proxy still compiles the whole table, so that a change swaps one pointer.
+// change's cost. The proxy compiles only the sites that differ, and then swaps one pointer.
 package proxysync
 
 import (

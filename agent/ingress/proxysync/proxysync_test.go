@@ -261,7 +261,8 @@ func TestUpgradeDropsNoRequest(t *testing.T) {
 	backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "web") }))
 	defer backend.Close()
 	table := n.table(routetable.Rule{Targets: []routetable.Target{{Backend: "web", Weight: 1}}})
-	table.Backends = map[string]routetable.Backend{"web": {Endpoints: []routetable.Endpoint{{Address: netip.MustParseAddrPort(backend.Listener.Addr().String()), Ready: true}}}}
+	endpoint := routetable.Endpoint{Address: netip.MustParseAddrPort(backend.Listener.Addr().String()), Ready: true}
+	table.Backends.Set("web", routetable.Backend{Endpoints: []routetable.Endpoint{endpoint}})
 	s, stop := n.run("v1")
 	s.Set(table)
 	old := n.awaitProxy(s, 0)

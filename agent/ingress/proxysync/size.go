@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"reflect"
 
+	"github.com/shepherd-project/shepherd/api/ingress/cowmap"
 	"github.com/shepherd-project/shepherd/api/ingress/routetable"
 )
 
@@ -63,6 +64,8 @@ func (a *admission) leftBy(table *routetable.Table, limit int64) int64 {
 	return remaining(reflect.ValueOf(table), limit)
 }
 
+var cowmapPackage = reflect.TypeFor[cowmap.Set[string]]().PkgPath()
+
 // remaining subtracts the estimated size of v from budget, and stops once that is negative. Rules
 // share strings in the agent, so encoding the table to measure it could exhaust the agent's memory.
 func remaining(v reflect.Value, budget int64) int64 {
@@ -77,6 +80,9 @@ func remaining(v reflect.Value, budget int64) int64 {
 			budget = remaining(v.Elem(), budget)
 		}
 	case reflect.Struct:
+		if v.Type().PkgPath() == cowmapPackage { // its fields are not exported
+			return remaining(v.MethodByName("Plain").Call(nil)[0], budget)
+		}
 		for i := range v.NumField() {
 			budget = remaining(v.Field(i), budget-4)
 		}

@@ -16,6 +16,18 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
+func TestTheMapsOfATableCount(t *testing.T) {
+	const size = 1000
+	long := strings.Repeat("x", size)
+	table := &routetable.Table{}
+	table.Certificates.Set("a", routetable.Certificate{Chain: []byte(long)})
+	table.Backends.Set(long, routetable.Backend{})
+	table.Passwords.Set("a", map[string]string{"user": long})
+	if used := maxTableBytes - remaining(reflect.ValueOf(table), maxTableBytes); used < 3*size || used > 4*size {
+		t.Errorf("three items of %d bytes count as %d", size, used)
+	}
+}
+
 func TestTheSmallestNodeAdmitsAFullNamespace(t *testing.T) {
 	slice := &ingress.Slice{Ports: map[string]uint16{"": 80}}
 	for i := range 300 {
@@ -54,7 +66,7 @@ func TestTheSmallestNodeAdmitsAFullNamespace(t *testing.T) {
 		if left < 0 {
 			t.Errorf("%s: the table is not admitted", name)
 		}
-		for key, b := range table.Backends {
+		for key, b := range table.Backends.All() {
 			if !b.Endpoints[0].Ready {
 				t.Fatalf("%s: %s has lost its ready endpoint", name, key)
 			}

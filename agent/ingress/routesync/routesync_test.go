@@ -192,10 +192,10 @@ func (w *world) want(when string, tables []*routetable.Table, want string) {
 	}
 	for _, table := range tables {
 		var parts []string
-		for key := range table.Certificates {
+		for key := range table.Certificates.Keys() {
 			parts = append(parts, key)
 		}
-		for _, e := range table.Backends["a/web:80"].Endpoints {
+		for _, e := range table.Backends.Get("a/web:80").Endpoints {
 			parts = append(parts, e.Address.String())
 		}
 		if len(table.Listeners) == 0 {
@@ -266,7 +266,8 @@ func TestOnlyChangesThatMatterMakeATable(t *testing.T) {
 		w.want("after the endpoints of another Service", w.put("slice", slice("other", "10.42.0.9")), "")
 		w.want("after another Service", w.put("service", &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "a", Name: "other"}}), "")
 		renewed := keyPair(t)
-		if tables := w.put("secret first", renewed); len(tables) != 1 || !slices.Equal(tables[0].Certificates["a/first"].Key, renewed.Data[corev1.TLSPrivateKeyKey]) {
+		key := renewed.Data[corev1.TLSPrivateKeyKey]
+		if tables := w.put("secret first", renewed); len(tables) != 1 || !slices.Equal(tables[0].Certificates.Get("a/first").Key, key) {
 			t.Errorf("after a renewal the tables are %v", tables)
 		}
 	})
@@ -278,11 +279,11 @@ func TestABrokenSecretNeverLeavesATableWithoutCertificate(t *testing.T) {
 		wantKey := func(when string, tables []*routetable.Table, key []byte) {
 			t.Helper()
 			w.want(when, tables, name.String()+" 10.42.0.1:8080")
-			if !slices.Equal(tables[len(tables)-1].Certificates[name.String()].Key, key) {
+			if !slices.Equal(tables[len(tables)-1].Certificates.Get(name.String()).Key, key) {
 				t.Errorf("%s: the table has another key", when)
 			}
 		}
-		first := w.mark(wire.IngressOnly)[0].Certificates["a/first"]
+		first := w.mark(wire.IngressOnly)[0].Certificates.Get("a/first")
 		w.want("while the leader may still react", w.put("secret first", &corev1.Secret{}), "")
 		time.Sleep(secretTimeout)
 		wantKey("without the leader", w.step(func() {}), first.Key)
@@ -327,7 +328,7 @@ func TestPasswordsEndWhenTheirSecretIsNoLongerReadable(t *testing.T) {
 		protected.Annotations = map[string]string{"nginx.ingress.kubernetes.io/auth-type": "basic", "nginx.ingress.kubernetes.io/auth-secret": "first"}
 		w.put("ingress", protected)
 		w.put("secret first", &corev1.Secret{Data: map[string][]byte{"auth": []byte("alice:{SHA}y7CtESbycYYqFv/wvULUYzzl84U=")}})
-		if tables := w.mark(wire.IngressOnly); len(tables) != 1 || len(tables[0].Passwords["a/first"]) != 1 {
+		if tables := w.mark(wire.IngressOnly); len(tables) != 1 || len(tables[0].Passwords.Get("a/first")) != 1 {
 			t.Fatalf("the tables are %v, want one with a user", tables)
 		}
 		w.locked(func() { // as after its last user was removed
@@ -336,7 +337,7 @@ func TestPasswordsEndWhenTheirSecretIsNoLongerReadable(t *testing.T) {
 			w.watches["secret first"].Error(&forbidden.ErrStatus)
 		})
 		time.Sleep(5 * time.Second)
-		if tables := w.step(func() {}); len(tables) != 1 || len(tables[0].Passwords["a/first"]) != 0 {
+		if tables := w.step(func() {}); len(tables) != 1 || len(tables[0].Passwords.Get("a/first")) != 0 {
 			t.Errorf("the tables are %v, want one without users", tables)
 		}
 	})

@@ -13,6 +13,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/agent/upstream/listwatch"
 	"github.com/shepherd-project/shepherd/api/ingress"
+	"github.com/shepherd-project/shepherd/api/ingress/cowmap"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -29,9 +30,16 @@ type secret struct {
 
 var errUnread = errors.New("it has not been read")
 
+func (s *session) addSecret(name ingress.Name, awaited bool) *secret {
+	one := &secret{pair: ingress.KeyPair{Err: errUnread}, awaited: awaited}
+	s.secrets[name] = one
+	s.pendingSecrets[name] = one
+	return one
+}
+
 func (s *session) keyPair(name ingress.Name) ingress.KeyPair {
 	if s.secrets[name] == nil {
-		s.secrets[name] = &secret{pair: ingress.KeyPair{Err: errUnread}, awaited: true}
+		s.addSecret(name, true)
 	}
 	return s.secrets[name].pair
 }
@@ -48,8 +56,7 @@ func (s *session) lastGood(name ingress.Name) ingress.KeyPair {
 		copied = nil
 	}
 	if copied == nil {
-		copied = &secret{pair: ingress.KeyPair{Err: errUnread}, awaited: one.previous != nil}
-		s.secrets[copyName] = copied
+		copied = s.addSecret(copyName, one.previous != nil)
 	}
 	if copied.pair.Err == nil {
 		one.previous = new(copied.pair)
@@ -74,9 +81,9 @@ func (s *session) recordChanged(name ingress.Name, _, _ *corev1.ConfigMap) {
 
 // watchSecrets opens one watch for each Secret, since a node may read only those in use.
 func (s *session) watchSecrets(ctx context.Context) {
-	for name := range s.built.Secrets {
-		one := s.secrets[name]
-		if one.stop != nil || !s.built.Recorded[name.Namespace][wire.GrantedSecrets][name.Name] {
+	for name, one := range s.pendingSecrets {
+		granted := s.built.Recorded[name.Namespace][wire.GrantedSecrets].Has(name.Name)
+		if one.stop != nil || !granted || !s.built.Secrets.Has(name) {
 			continue
 		}
 		watchCtx, stop := context.WithCancel(ctx)
@@ -90,9 +97,8 @@ func (s *session) watchSecrets(ctx context.Context) {
 // a limit for those that are granted: the proxy may still serve them from the previous agent's table,
 // and must not lose them because the servers went down in between.
 func (s *session) secretWait(now time.Time) (left time.Duration) {
-	for name := range s.built.Secrets {
-		one := s.secrets[name]
-		if !one.awaited {
+	for name, one := range s.pendingSecrets {
+		if !one.awaited || !s.built.Secrets.Has(name) {
 			continue
 		} else if s.served == nil && one.stop != nil {
 			return idleWait
@@ -105,17 +111,34 @@ func (s *session) secretWait(now time.Time) (left time.Duration) {
 	return left
 }
 
-// dropSecrets forgets those that the served routes do not name, and waits for none of the others.
+// dropSecrets precedes the serving of the built routes. It forgets the Secrets that they do not name, and waits
+// for none of the others.
 func (s *session) dropSecrets() {
-	for name, one := range s.secrets {
-		if one.awaited = false; s.served.Secrets[name] {
-			continue
-		}
-		delete(s.secrets, name)
+	for name, one := range s.pendingSecrets {
+		one.awaited = false
 		if one.stop != nil {
-			one.stop()
-			s.tracker.Changed(ingress.SourceSecret, name) // a route that is not served may have read it
+			delete(s.pendingSecrets, name)
 		}
+		s.dropIfUnused(name)
+	}
+	if s.served == nil {
+		return
+	}
+	for name := range cowmap.Diff(s.served.Secrets, s.built.Secrets, func(a, b bool) bool { return a == b }) {
+		s.dropIfUnused(name)
+	}
+}
+
+func (s *session) dropIfUnused(name ingress.Name) {
+	one := s.secrets[name]
+	if one == nil || s.built.Secrets.Has(name) {
+		return
+	}
+	delete(s.secrets, name)
+	delete(s.pendingSecrets, name)
+	if one.stop != nil {
+		one.stop()
+		s.tracker.Changed(ingress.SourceSecret, name) // a route that is not served may have read it
 	}
 }
 

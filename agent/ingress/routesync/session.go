@@ -50,6 +50,9 @@ type session struct {
 	slices          collection[*discoveryv1.EndpointSlice, ingress.Slice]
 	slicesOf        map[ingress.Name][]*ingress.Slice // by Service
 	secrets         map[ingress.Name]*secret
+	// pendingSecrets has at least those that are awaited, have no watch, or are newer than the served routes.
+	// An update visits only these.
+	pendingSecrets map[ingress.Name]*secret
 
 	tracker   ingress.Tracker
 	endpoints ingress.EndpointTracker
@@ -62,7 +65,8 @@ type session struct {
 
 func newSession(cfg Config, g *loop.Group) *session {
 	return &session{cfg: cfg, group: g, kick: make(chan struct{}, 1), lists: make(chan struct{}, 16), unlisted: map[string]bool{},
-		slicesOf: map[ingress.Name][]*ingress.Slice{}, secrets: map[ingress.Name]*secret{}, routesChanged: true}
+		slicesOf: map[ingress.Name][]*ingress.Slice{}, secrets: map[ingress.Name]*secret{}, pendingSecrets: map[ingress.Name]*secret{},
+		routesChanged: true}
 }
 
 // update makes a change with the lock held, and wakes the loop if the table may differ.
@@ -163,7 +167,7 @@ func reduceService(o *corev1.Service) *corev1.Service {
 }
 
 func (s *session) serviceChanged(name ingress.Name, _, _ *corev1.Service) {
-	if s.built != nil && s.built.Services[name] {
+	if s.built != nil && s.built.Services.Has(name) {
 		s.inputChanged(ingress.SourceService, name)
 	}
 }
@@ -184,7 +188,7 @@ func (s *session) sliceChanged(_ ingress.Name, old, now *ingress.Slice) {
 		s.slicesOf[now.Service] = append(s.slicesOf[now.Service], now)
 	}
 	for _, slice := range []*ingress.Slice{old, now} {
-		if slice != nil && s.served != nil && s.served.Services[slice.Service] {
+		if slice != nil && s.served != nil && s.served.Services.Has(slice.Service) {
 			s.endpoints.Changed(slice.Service)
 			s.endpointsChanged = true
 		}
@@ -217,8 +221,8 @@ func (s *session) sync(ctx context.Context, now time.Time) (wait time.Duration) 
 		if left := s.secretWait(now); left > 0 {
 			wait = left
 		} else {
-			s.served, s.endpointsChanged, s.waitingSince = s.built, true, time.Time{}
 			s.dropSecrets()
+			s.served, s.endpointsChanged, s.waitingSince = s.built, true, time.Time{}
 		}
 	}
 	if s.endpointsChanged && s.served != nil {

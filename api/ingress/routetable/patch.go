@@ -8,6 +8,8 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+
+	"github.com/shepherd-project/shepherd/api/ingress/cowmap"
 )
 
 // A Patch is a table as a delta from an earlier one, so that its size is that of the change.
@@ -38,7 +40,9 @@ type MapPatch[V any] struct {
 // only if both tables share the memory of its rules.
 func Diff(old, now *Table) *Patch {
 	p := &Patch{Rest: *now}
-	p.Rest.Certificates, p.Rest.Backends, p.Rest.Passwords = nil, nil, nil
+	p.Rest.Certificates = cowmap.Map[string, Certificate]{}
+	p.Rest.Backends = cowmap.Map[string, Backend]{}
+	p.Rest.Passwords = cowmap.Map[string, map[string]string]{}
 	p.Rest.Listeners = slices.Clone(now.Listeners)
 	for i, l := range now.Listeners {
 		p.Hosts = append(p.Hosts, diffHosts(old.hostsAt(i), l.Hosts))
@@ -99,11 +103,6 @@ func diffHosts(old, now []Host) (runs []HostRun) {
 
 func sameMemory[T any](a, b []T) bool { return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0]) }
 
-// SameMap reports whether two values are one map. An immutable one then needs no comparison.
-func SameMap[K comparable, V any](a, b map[K]V) bool {
-	return reflect.ValueOf(a).UnsafePointer() == reflect.ValueOf(b).UnsafePointer()
-}
-
 func (h *Host) isSame(other *Host) bool {
 	if h.Name != other.Name || h.SingleLabel != other.SingleLabel || h.Passthrough != other.Passthrough {
 		return false
@@ -116,7 +115,7 @@ func (h *Host) isSame(other *Host) bool {
 
 // SameRoutes reports whether two tables have equal listeners and passwords. It reads no rules that they share.
 func SameRoutes(a, b *Table) bool {
-	return slices.EqualFunc(a.Listeners, b.Listeners, sameListener) && reflect.DeepEqual(a.Passwords, b.Passwords)
+	return slices.EqualFunc(a.Listeners, b.Listeners, sameListener) && cowmap.Equal(a.Passwords, b.Passwords, maps.Equal)
 }
 
 func sameListener(a, b Listener) bool {
@@ -149,31 +148,17 @@ func (p *Patch) DroppedHosts(old *Table, listener int) iter.Seq[*Host] {
 	}
 }
 
-func diffMaps[V any](old, now map[string]V, equal func(a, b V) bool) (p MapPatch[V]) {
-	if SameMap(old, now) {
-		return p
-	}
-	kept := 0
-	for key, value := range now {
-		before, existed := old[key]
-		if existed {
-			kept++
-		}
-		if existed && equal(before, value) {
+func diffMaps[V any](old, now cowmap.Map[string, V], equal func(a, b V) bool) (p MapPatch[V]) {
+	for key := range cowmap.Diff(old, now, equal) {
+		value, exists := now.Lookup(key)
+		if !exists {
+			p.Removed = append(p.Removed, key)
 			continue
 		}
 		if p.Set == nil {
 			p.Set = map[string]V{}
 		}
 		p.Set[key] = value
-	}
-	if kept == len(old) {
-		return p
-	}
-	for key := range old {
-		if _, exists := now[key]; !exists {
-			p.Removed = append(p.Removed, key)
-		}
 	}
 	return p
 }
@@ -208,29 +193,29 @@ func (p *Patch) Apply(old *Table) (*Table, error) {
 	return t, nil
 }
 
-func (p MapPatch[V]) apply(old map[string]V) map[string]V {
+func (p MapPatch[V]) apply(old cowmap.Map[string, V]) cowmap.Map[string, V] {
 	if len(p.Set)+len(p.Removed) == 0 {
 		return old
 	}
-	now := maps.Clone(old)
-	if now == nil {
-		now = map[string]V{}
+	now := old.Clone()
+	for key, value := range p.Set {
+		now.Set(key, value)
 	}
-	maps.Copy(now, p.Set)
 	for _, key := range p.Removed {
-		delete(now, key)
+		now.Delete(key)
 	}
 	return now
 }
 
 // WithoutCertificates returns a copy in which those that omit selects have no content. They are most of a table's bytes.
 func (t *Table) WithoutCertificates(omit func(key string, c Certificate) bool) *Table {
-	short := *t
-	short.Certificates = maps.Clone(t.Certificates)
-	for key, c := range t.Certificates {
+	certificates := t.Certificates.Plain() // a clone would keep the content in memory
+	for key, c := range certificates {
 		if omit(key, c) {
-			short.Certificates[key] = Certificate{}
+			certificates[key] = Certificate{}
 		}
 	}
+	short := *t
+	short.Certificates = cowmap.Of(certificates)
 	return &short
 }

@@ -3,12 +3,13 @@ package routetable
 import (
 	"encoding/json"
 	"fmt"
-	"maps"
 	"math/rand/v2"
 	"reflect"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/shepherd-project/shepherd/api/ingress/cowmap"
 )
 
 func encode(t *testing.T, v any) []byte {
@@ -20,14 +21,13 @@ func encode(t *testing.T, v any) []byte {
 	return text
 }
 
-func changeMap[V any](r *rand.Rand, old map[string]V, value V) map[string]V {
-	now := map[string]V{}
-	maps.Copy(now, old)
+func changeMap[V any](r *rand.Rand, old cowmap.Map[string, V], value V) cowmap.Map[string, V] {
+	now := old.Clone()
 	switch key := fmt.Sprint(r.IntN(5)); r.IntN(4) {
 	case 0:
-		now[key] = value
+		now.Set(key, value)
 	case 1:
-		delete(now, key)
+		now.Delete(key)
 	}
 	return now
 }
@@ -96,6 +96,25 @@ func TestPatchesRebuildEachTable(t *testing.T) {
 			t.Fatalf("step %d has changed the earlier table", step)
 		}
 		sent, received = next, patched
+	}
+}
+
+// Earlier releases have Go maps in a Table, and read the same saved tables and control messages.
+func TestTheMapsOfATableAreJSONObjects(t *testing.T) {
+	for _, text := range []string{
+		`{"version":1}`,
+		`{"version":1,"certificates":{"a/tls":{"chain":"YQ==","key":"Yg=="}},"backends":{"a/api:80":{},"a/web:80":{"protocol":"h2c"}},` +
+			`"passwords":{"a/users":{"alice":"hash"}}}`,
+	} {
+		var table Table
+		if err := json.Unmarshal([]byte(text), &table); err != nil {
+			t.Fatal(err)
+		}
+		table.Backends.Set("gone", Backend{})
+		table.Backends.Delete("gone")
+		if got := string(encode(t, table)); got != text {
+			t.Errorf("%s has become %s", text, got)
+		}
 	}
 }
 

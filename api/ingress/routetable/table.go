@@ -1,7 +1,7 @@
 // Package routetable is the routing table of the ingress proxy, as plain data.
 // The agent derives it from Ingresses, Gateway API objects, EndpointSlices and
 // Secrets, and the proxy serves it. A Router chooses the rule for a request.
-// The package imports only the standard library.
+// The package imports only cowmap and the standard library.
 //
 // A running proxy meets the tables of a newer agent until it is replaced. So
 // fields are only added, and a zero value keeps the earlier behaviour. A field
@@ -14,6 +14,8 @@ package routetable
 import (
 	"net/netip"
 	"time"
+
+	"github.com/shepherd-project/shepherd/api/ingress/cowmap"
 )
 
 // Version is the newest format. A proxy refuses a table with a higher one,
@@ -34,10 +36,10 @@ type Table struct {
 	// Certificates and Backends are referred to by key, so each exists once.
 	// A key is "namespace/name" of a Secret, or "namespace/name:port" of a Service,
 	// to which a route that chooses the protocol adds "/protocol".
-	Certificates map[string]Certificate `json:"certificates,omitempty"`
-	Backends     map[string]Backend     `json:"backends,omitempty"`
+	Certificates cowmap.Map[string, Certificate] `json:"certificates,omitzero"`
+	Backends     cowmap.Map[string, Backend]     `json:"backends,omitzero"`
 	// Passwords are the hashes of each Secret's users, in the formats of htpasswd.
-	Passwords map[string]map[string]string `json:"passwords,omitempty"`
+	Passwords cowmap.Map[string, map[string]string] `json:"passwords,omitzero"`
 
 	// Challenges are ACME HTTP-01 responses. Every listener serves them
 	// before any rule or redirect. Other tokens are routed as usual.

@@ -20,7 +20,7 @@ func namedPathOf(v *view, s *site, routes *ingress.Result, backend string) route
 	}
 	named := routetable.NamedPath{Unnamed: s.Front == routetable.FrontUnnamed}
 	onlyConnects := named.Unnamed || s.Front == routetable.FrontGuard
-	port, known := routes.Backends[backend]
+	port, known := routes.Backends.Lookup(backend)
 	if !onlyConnects || !known || port.Service.Namespace != s.Namespace {
 		return named
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/index"
 	routes "github.com/shepherd-project/shepherd/api/ingress"
+	"github.com/shepherd-project/shepherd/api/ingress/cowmap"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/config"
 	"github.com/shepherd-project/shepherd/controllers/internal/endpointslice"
@@ -41,8 +42,8 @@ func (p *pass) planGrants() {
 // record changes only after that, so a new leader does not forget one.
 func (p *pass) releaseIngresses(namespace string) (changes []*plan.Change) {
 	var left []string
-	for name := range p.result.Recorded[namespace][routes.GrantedIngresses] {
-		if !p.result.Grants[namespace][routes.GrantedIngresses][name] {
+	for name := range p.result.Recorded[namespace][routes.GrantedIngresses].Keys() {
+		if !p.result.Grants[namespace][routes.GrantedIngresses].Has(name) {
 			left = append(left, name)
 		}
 	}
@@ -57,7 +58,7 @@ func (p *pass) releaseIngresses(namespace string) (changes []*plan.Change) {
 
 func (p *pass) writeGrants(namespace string) *plan.Change {
 	c, name, wanted := &plan.Change{}, wire.IngressGrantsName(namespace), p.result.Grants[namespace]
-	if recorded, ok := p.result.Recorded[namespace]; ok && len(wanted) > 0 && maps.EqualFunc(wanted, recorded, maps.Equal) {
+	if recorded, ok := p.result.Recorded[namespace]; ok && len(wanted) > 0 && maps.EqualFunc(wanted, recorded, cowmap.SameKeys) {
 		return c
 	}
 	current := plan.Lookup[*corev1.ConfigMap](p.World, res.ConfigMaps, wire.IngressNamespace, name)
@@ -107,7 +108,7 @@ func (p *pass) grantAddresses() map[string]bool {
 		p.result.Grants = maps.Clone(p.result.Grants)
 	}
 	for namespace, addresses := range granted {
-		grants := routes.Grants{wire.GrantedAddresses: addresses}
+		grants := routes.Grants{wire.GrantedAddresses: cowmap.Of(addresses)}
 		maps.Copy(grants, p.result.Grants[namespace])
 		p.result.Grants[namespace] = grants
 	}
@@ -116,7 +117,7 @@ func (p *pass) grantAddresses() map[string]bool {
 
 // handWrittenBackends returns the Services of the table that have a hand-written EndpointSlice, sorted.
 func (p *pass) handWrittenBackends() (services []routes.Name) {
-	if len(p.result.Backends) == 0 {
+	if p.result.Backends.Len() == 0 {
 		return nil
 	}
 	p.handWritten.Sync(p.View.List(res.EndpointSlices, ""), func(stored *fsm.Object) routes.Name {
@@ -128,14 +129,14 @@ func (p *pass) handWrittenBackends() (services []routes.Name) {
 	})
 	candidates := map[routes.Name]bool{}
 	for _, service := range p.handWritten.Values() {
-		if service.Name != "" && p.result.Services[service] {
+		if service.Name != "" && p.result.Services.Has(service) {
 			candidates[service] = true
 		}
 	}
 	if len(candidates) == 0 {
 		return nil
 	}
-	for _, port := range p.result.Backends {
+	for _, port := range p.result.Backends.All() {
 		if candidates[port.Service] {
 			delete(candidates, port.Service)
 			services = append(services, port.Service)

@@ -150,15 +150,16 @@ func (st *controller) matters(i *plan.Impact) bool {
 	case res.CRDs:
 		return strings.HasSuffix(name.Name, "."+gatewayv1.GroupName)
 	case res.Services:
-		if st.last.Services[name] || name == vipName {
+		if st.last.Services.Has(name) || name == vipName {
 			return true
 		}
 		return len(st.last.Gateways) > 0 && slices.ContainsFunc(plan.Versions[*corev1.Service](i), lentports.Borrows)
 	case res.Secrets:
-		return st.last.Secrets[name] || isCopy(i.Key)
+		return st.last.Secrets.Has(name) || isCopy(i.Key)
 	case res.EndpointSlices:
 		return name == vipName || slices.ContainsFunc(plan.Versions[*discoveryv1.EndpointSlice](i), func(s *discoveryv1.EndpointSlice) bool {
-			return routes.IsHandWritten(s) && st.last.Services[routes.Name{Namespace: s.Namespace, Name: s.Labels[discoveryv1.LabelServiceName]}]
+			service := routes.Name{Namespace: s.Namespace, Name: s.Labels[discoveryv1.LabelServiceName]}
+			return routes.IsHandWritten(s) && st.last.Services.Has(service)
 		})
 	case res.Pods:
 		return slices.ContainsFunc(plan.Versions[*corev1.Pod](i), func(pod *corev1.Pod) bool {

@@ -78,8 +78,8 @@ func (p *pass) build() *routes.Result {
 	p.readCopies()
 	p.input = p.readInput()
 	result := p.tracker.Update(p.input)
-	if len(p.keyPairs) > 2*len(result.Secrets) {
-		maps.DeleteFunc(p.keyPairs, func(name routes.Name, _ routes.KeyPair) bool { return !result.Secrets[name] })
+	if len(p.keyPairs) > 2*result.Secrets.Len() {
+		maps.DeleteFunc(p.keyPairs, func(name routes.Name, _ routes.KeyPair) bool { return !result.Secrets.Has(name) })
 	}
 	return result
 }

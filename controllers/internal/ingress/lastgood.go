@@ -11,7 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	routes "github.com/shepherd-project/shepherd/api/ingress"
-	"github.com/shepherd-project/shepherd/api/ingress/routetable"
+	"github.com/shepherd-project/shepherd/api/ingress/cowmap"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
@@ -80,7 +80,7 @@ func (p *pass) planCopies() {
 	}
 	p.copiesSettledFor = nil
 	inUse := map[string]routes.Name{}
-	for secret := range p.result.Secrets {
+	for secret := range p.result.Secrets.Keys() {
 		inUse[routes.LastGoodName(secret).Name] = secret
 	}
 	names := slices.AppendSeq(slices.Collect(maps.Keys(inUse)), maps.Keys(p.copies))
@@ -111,15 +111,15 @@ func (p *pass) planCopies() {
 // copiesAreSettled reports whether the routes use the same certificates as when nothing had to be written.
 func (p *pass) copiesAreSettled() bool {
 	last := p.copiesSettledFor
-	sameKey := func(_, _ routetable.Certificate) bool { return true } // the content is that of a Secret
-	return last != nil && maps.Equal(last.Secrets, p.result.Secrets) &&
-		maps.EqualFunc(last.Table.Certificates, p.result.Table.Certificates, sameKey)
+	// The keys are enough, because a certificate's content is that of a Secret.
+	return last != nil && cowmap.SameKeys(last.Secrets, p.result.Secrets) &&
+		cowmap.SameKeys(last.Table.Certificates, p.result.Table.Certificates)
 }
 
 // usedCopy returns the data for the copy of a Secret that a route names, or nil for no copy.
 func (p *pass) usedCopy(secret routes.Name, old *corev1.Secret) map[string][]byte {
-	current, served := p.result.Table.Certificates[secret.String()]
-	_, needed := p.result.Table.Certificates[routes.LastGoodName(secret).String()]
+	current, served := p.result.Table.Certificates.Lookup(secret.String())
+	needed := p.result.Table.Certificates.Has(routes.LastGoodName(secret).String())
 	switch {
 	case served && !needed && p.NamespaceActive(secret.Namespace) && !isCopy(fsm.Key{Namespace: secret.Namespace, Name: secret.Name}):
 		return map[string][]byte{corev1.TLSCertKey: current.Chain, corev1.TLSPrivateKeyKey: current.Key,
