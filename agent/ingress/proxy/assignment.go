@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/shepherd-project/shepherd/agent/ingress/proxy/internal/requestkind"
 	"github.com/shepherd-project/shepherd/api/ingress/routetable"
 	"github.com/shepherd-project/shepherd/api/ingress/trial"
 )
@@ -62,7 +63,7 @@ func (x *exchange) assign(picked *endpoint) *endpoint {
 }
 
 func (x *exchange) comparedAs(probe bool) trial.Request {
-	return trial.NewRequest(x.rule.Route, string(kindOf(x.request.Method, x.path.decoded)), probe)
+	return trial.NewRequest(x.rule.Route, string(requestkind.Of(x.request.Method, x.path.decoded)), probe)
 }
 
 // workingLocked returns a random endpoint of one revision that seems to work, or nil.

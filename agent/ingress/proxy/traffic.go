@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/shepherd-project/shepherd/agent/ingress/proxy/internal/requestkind"
 	"github.com/shepherd-project/shepherd/api/ingress/routetable"
 )
 
@@ -53,7 +54,7 @@ type traffic struct {
 	// series has the errors without an endpoint under nil.
 	series map[*endpoint]*series
 	// kinds is empty while there is no series.
-	kinds     failingKinds
+	kinds     requestkind.Failures
 	screening screening
 }
 
@@ -117,7 +118,7 @@ func (t *traffic) add(o outcome, now time.Time) {
 }
 
 func (t *traffic) addSuccessLocked(o outcome) {
-	showsRecovery := t.kinds.addSuccess(kindOf(o.method, o.path))
+	showsRecovery := t.kinds.AddSuccess(o.method, o.path)
 	recovers := false
 	switch s := t.series[o.endpoint]; {
 	case s == nil:
@@ -155,7 +156,7 @@ func (t *traffic) addErrorLocked(o outcome, now time.Time) {
 		t.series[o.endpoint] = s
 	}
 	if ofApplication {
-		t.kinds.addError(o.method, o.path)
+		t.kinds.AddError(o.method, o.path)
 	}
 	// An endpoint that mostly failed, and has worked for some seconds since, has a new outage.
 	if s.Errors == 0 || (s.successes > 0 && 2*s.Errors > s.Requests && now.Sub(s.lastError) >= failurePeriod) {
@@ -196,7 +197,7 @@ func (t *traffic) pruneLocked(now time.Time) {
 		return s.ended(now) || (e != nil && e.withdrawn.Load())
 	})
 	if len(t.series) == 0 {
-		t.kinds = failingKinds{}
+		t.kinds = requestkind.Failures{}
 	}
 }
 
@@ -220,7 +221,7 @@ func (t *traffic) read(now time.Time) (routetable.RuleTraffic, bool) {
 			f.Endpoint = e.address
 		}
 		if s.needsOwnKind() {
-			f.Request = string(t.kinds.worstBesides(""))
+			f.Request = string(t.kinds.Worst())
 		}
 		out.Failures = append(out.Failures, f)
 		out.Recoveries = t.recoveries

@@ -1,4 +1,4 @@
-package proxy
+package requestkind
 
 import (
 	"cmp"
@@ -16,13 +16,15 @@ const (
 	majorShare = 5
 	// A kind has recovered once its successes in a row would have had kindErrors errors at its rate.
 	kindErrors = 2
+	// maxErrors is where the counts are halved, so that the rates follow the recent requests.
+	maxErrors = 4096
 )
 
-// failingKinds counts an application's errors by the kind of request, so that a page that works does not end the
-// errors of another. The zero value is ready for use.
-type failingKinds struct {
+// Failures counts an application's errors by the kind of request, so that a page that works does not end the
+// errors of another. The zero value is ready for use. It is not safe for concurrent use.
+type Failures struct {
 	errors int
-	byKind map[requestKind]*kindCount
+	byKind map[Kind]*kindCount
 }
 
 type kindCount struct {
@@ -36,10 +38,11 @@ type kindCount struct {
 // anyID matches what tells the requests for one function apart.
 var anyID = regexp.MustCompile(`[0-9a-fA-F-]{8,}|[0-9]+`)
 
-func (k *failingKinds) addError(method, path string) {
-	kind := kindOf(method, path)
+// AddError takes a decoded path.
+func (k *Failures) AddError(method, path string) {
+	kind := Of(method, path)
 	if k.byKind == nil {
-		k.byKind = map[requestKind]*kindCount{}
+		k.byKind = map[Kind]*kindCount{}
 	}
 	c := k.byKind[kind]
 	if c == nil {
@@ -58,16 +61,16 @@ func (k *failingKinds) addError(method, path string) {
 	c.requests += c.successes + 1
 	c.successes = 0
 	k.errors++
-	if k.errors > maxSeries {
+	if k.errors > maxErrors {
 		k.halve()
 	}
 }
 
-func (k *failingKinds) compare(a, b requestKind) int {
+func (k *Failures) compare(a, b Kind) int {
 	return cmp.Or(cmp.Compare(k.byKind[a].errors, k.byKind[b].errors), cmp.Compare(b, a))
 }
 
-func (k *failingKinds) halve() {
+func (k *Failures) halve() {
 	k.errors /= 2
 	for _, c := range k.byKind {
 		c.errors = (c.errors + 1) / 2
@@ -75,16 +78,19 @@ func (k *failingKinds) halve() {
 	}
 }
 
-// addSuccess reports whether the success is evidence of a recovery. It is none while another kind has not recovered.
-func (k *failingKinds) addSuccess(kind requestKind) bool {
+// AddSuccess reports whether the success is evidence of a recovery. It is none while another kind has not recovered.
+func (k *Failures) AddSuccess(method, path string) bool {
+	kind := Of(method, path)
 	if c := k.byKind[kind]; c != nil {
 		c.successes++
 	}
 	return k.worstBesides(kind) == ""
 }
 
-// worstBesides returns the failing kind with the most errors, or "".
-func (k *failingKinds) worstBesides(other requestKind) (worst requestKind) {
+// Worst returns the failing kind with the most errors, or "".
+func (k *Failures) Worst() Kind { return k.worstBesides("") }
+
+func (k *Failures) worstBesides(other Kind) (worst Kind) {
 	errors := 0
 	for kind, c := range k.byKind {
 		recovered := c.successes*c.errors >= kindErrors*c.requests

@@ -1,4 +1,6 @@
-package proxy
+// Package requestkind groups requests by their method and path, and finds the groups that keep failing. It has no clock
+// and does no I/O.
+package requestkind
 
 import (
 	"net/http"
@@ -6,9 +8,9 @@ import (
 	"strings"
 )
 
-// requestKind groups the requests that probably reach the same function of an application, as in "POST /orders/*".
+// A Kind groups the requests that probably reach the same function of an application, as in "POST /orders/*".
 // It is short, has only plain characters, and leaves out IDs and tokens, so a finding may show it.
-type requestKind string
+type Kind string
 
 const maxKindSegments = 3
 
@@ -18,8 +20,8 @@ var (
 	firstSegment = regexp.MustCompile(`^[a-z-]{1,20}$`)
 )
 
-// kindOf takes a decoded path.
-func kindOf(method, path string) requestKind {
+// Of takes a decoded path.
+func Of(method, path string) Kind {
 	switch method {
 	case http.MethodHead:
 		method = http.MethodGet
@@ -38,5 +40,5 @@ func kindOf(method, path string) requestKind {
 			break
 		}
 	}
-	return requestKind(method + " /" + strings.Join(segments, "/"))
+	return Kind(method + " /" + strings.Join(segments, "/"))
 }
