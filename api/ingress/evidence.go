@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/lbstatus"
 )
 
 // PortState is what a node's proxy does with a port.
@@ -26,7 +27,7 @@ const (
 // Evidence is what a node reports about its proxy's ports, in the condition wire.NodeIngressReady.
 type Evidence map[uint16]PortState
 
-// Condition returns the Node condition, whose message reads "port 80: served; port 443: in use".
+// Condition returns the Node condition, whose message is an lbstatus.Report, such as "port 80: served; port 443: in use".
 func (e Evidence) Condition() corev1.NodeCondition {
 	c := corev1.NodeCondition{Type: wire.NodeIngressReady, Status: corev1.ConditionTrue, Reason: "ProxyServing"}
 	var parts []string
@@ -44,16 +45,10 @@ func (e Evidence) Condition() corev1.NodeCondition {
 // EvidenceOf reads a Node's condition.
 func EvidenceOf(node *corev1.Node) Evidence {
 	e := Evidence{}
-	for _, c := range node.Status.Conditions {
-		if c.Type != wire.NodeIngressReady {
-			continue
-		}
-		for part := range strings.SplitSeq(c.Message, "; ") {
-			number, state, _ := strings.Cut(strings.TrimPrefix(part, "port "), ": ")
-			port, err := strconv.ParseUint(number, 10, 16)
-			if err == nil && slices.Contains([]PortState{PortServed, PortInUse, PortFailed, PortFrozen}, PortState(state)) {
-				e[uint16(port)] = PortState(state)
-			}
+	for subject, state := range lbstatus.ReportOf(node, wire.NodeIngressReady) {
+		port, err := strconv.ParseUint(strings.TrimPrefix(subject, "port "), 10, 16)
+		if err == nil && slices.Contains([]PortState{PortServed, PortInUse, PortFailed, PortFrozen}, PortState(state)) {
+			e[uint16(port)] = PortState(state)
 		}
 	}
 	return e

@@ -3,6 +3,9 @@
 //
 // A report is a Node condition whose message reads "SUBJECT: STATE; SUBJECT: STATE". Agents write it
 // only when it changes. The leader and sheepctl read it with the same functions.
+//
+// The message is a wire format between releases, and ReportOf is its only parser. A Node's status has no field for a
+// report, and servers refuse an annotation from an agent unless they know its key.
 package lbstatus
 
 import (
