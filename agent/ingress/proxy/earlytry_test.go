@@ -89,7 +89,7 @@ func TestLastAttemptIsNotLeftEarly(t *testing.T) {
 	for range maxSends + 1 {
 		addresses = append(addresses, serve(t, says("pod")))
 	}
-	b := newFixture(t, addresses...).server.routes.Load().backends["web"]
+	b := newFixture(t, addresses...).server.routes.Load().backends.Get("web")
 	x := &exchange{target: &target{backend: b}}
 	for i, e := range b.set.Load().usable[:maxSends] {
 		x.tried = append(x.tried, e)
