@@ -299,7 +299,10 @@ func (a *Agent) localServers() []string {
 func (a *Agent) watchServers(ctx context.Context) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	g := loop.NewGroup(ctx, a.logger)
-	watch := &apiclient.ServerWatch{Pool: a.pool, Transport: a.transport, Local: a.localServers, Epoch: a.revisions.Epoch, Nodes: a.nodes.Count, Logger: a.logger}
+	watch := &apiclient.ServerWatch{
+		Pool: a.pool, Transport: a.transport, Local: a.localServers, Epoch: a.revisions.Epoch, CA: a.cfg.CA, Nodes: a.nodes.Count,
+		Logger: a.logger,
+	}
 	g.Go("server list", watch.Run)
 	return func() {
 		cancel()

@@ -265,7 +265,8 @@ func (a *agent) startNode(g *loop.Group, clones *nodestatus.CloneDetector, stop 
 		NoReplicas: a.replicas.Unsupported, Clones: clones, Stop: stop, Logger: a.Logger,
 		NotReady: func() error { return nil }, Tunnel: func() string { return "" }, Images: func() (map[string]int64, error) { return nil, nil },
 	}).Run)
-	g.Go("server list", (&apiclient.ServerWatch{Pool: a.pool, Transport: a.transport, Nodes: a.nodes.Count, Logger: a.Logger}).Run)
+	servers := &apiclient.ServerWatch{Pool: a.pool, Transport: a.transport, CA: a.CA, Nodes: a.nodes.Count, Logger: a.Logger}
+	g.Go("server list", servers.Run)
 	g.Go("node watch", a.nodes.Run)
 	g.Go("events", a.events.Run)
 }

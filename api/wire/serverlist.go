@@ -7,7 +7,7 @@ package wire
 //	                          <----------------  the ServerList
 //	stores the list; if that is new to it,
 //	asks again, to say so                        records what the agent has stored
-//	                          <----------------  ends the response when the list changes
+//	                          <----------------  ends the response when the list changes, or for a new stage of the CA
 //
 // One agent's requests follow each other, and each is linearizable, so the list needs no version.
 const (

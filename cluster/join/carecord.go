@@ -44,6 +44,9 @@ const (
 	CADone   CAPhase = "done"
 )
 
+// AwaitsNodes reports whether each node must confirm the phase.
+func (p CAPhase) AwaitsNodes() bool { return p != CAIssue && p != CADone }
+
 // CAKey is the key of the record. It is absent before the first replacement.
 var CAKey = fsm.Key{Resource: fsm.ReservationResource, Name: "ca/rotation"}
 

@@ -170,7 +170,6 @@ func (g *Gate) gatherNodes(e *evidence, view *fsm.View, record CARecord, req CAR
 			return err
 		}
 	}
-	awaitsNodes := record.Phase != CAIssue && record.Phase != CADone
 	for _, node := range nodes {
 		if !nodefeature.OwnAgent(node) {
 			continue
@@ -178,7 +177,7 @@ func (g *Gate) gatherNodes(e *evidence, view *fsm.View, record CARecord, req CAR
 		if nodefeature.Outdated(node) && len(e.Outdated) < maxListed {
 			e.Outdated = append(e.Outdated, "node "+node.Name)
 		}
-		if !awaitsNodes || slices.Contains(req.Without, node.Name) {
+		if !record.Phase.AwaitsNodes() || slices.Contains(req.Without, node.Name) {
 			continue
 		}
 		o, holder, err := readHolder(view, node.Name)

@@ -22,6 +22,7 @@ import (
 // A node's part in a replacement of the CA:
 //
 //	agent                                      server
+//	                      <------------------  ends the watch of the server list
 //	any request           ------------------>
 //	                      <------------------  HeaderCAStage
 //	POST pathNodeCA       ------------------>  completes a read index
@@ -39,9 +40,12 @@ const (
 	// tokenSettleTime is how long a new token needs to reach a pod's client. The agent refreshes the file once a minute,
 	// and Kubernetes advises programs to read it every 5 minutes.
 	tokenSettleTime = time.Minute + 5*time.Minute + 10*time.Second
-	// followTimeout limits one attempt to follow, and followPause separates two.
+	// followTimeout limits one attempt to follow, and followPause precedes the repetition of one that has failed.
 	followTimeout, followPause = 20 * time.Second, time.Second
 )
+
+// followPace separates two attempts. It grows while they find no new stage, as when a server that lags announces an old one.
+var followPace = backoff.Exponential{Base: 50 * time.Millisecond, Limit: followPause}
 
 // nodeCA is what a node confirms.
 type nodeCA struct {
@@ -167,6 +171,7 @@ func (f *CAFollower) Run(ctx context.Context, j Client, servers func() []string)
 	j.Logger, j.Timeout = nil, followTimeout/4 // its advice is for a join
 	var again <-chan time.Time
 	var logged lasterror.Text
+	var pause time.Duration
 	for {
 		select {
 		case <-f.announced:
@@ -180,6 +185,7 @@ func (f *CAFollower) Run(ctx context.Context, j Client, servers func() []string)
 		switch {
 		case err == nil && before != f.followed.Load():
 			logger.Info("this node follows the cluster's CA", "stage", f.followed.Load())
+			pause = 0
 		case err != nil && ctx.Err() == nil && logged.IsNew(err):
 			logger.Warn("cannot follow the replacement of the cluster's CA; retrying", "error", err)
 		}
@@ -189,7 +195,8 @@ func (f *CAFollower) Run(ctx context.Context, j Client, servers func() []string)
 		if wait > 0 {
 			again = time.After(wait)
 		}
-		backoff.Sleep(ctx, followPause)
+		pause = followPace.Next(pause)
+		backoff.Sleep(ctx, pause)
 	}
 }
 
@@ -224,7 +231,7 @@ func (f *CAFollower) follow(ctx context.Context, j *Client) (wait time.Duration,
 		wait = max(f.untilSettled(), 0)
 		confirmed.Settled = wait == 0
 	}
-	if step.Phase != CADone && step.Phase != CAIssue { // nothing waits for the nodes in those
+	if step.Phase.AwaitsNodes() {
 		if err := j.ask(ctx, verifier.ClientConfig(f.source), pathNodeCA, "", confirmed, &nodeCAStep{}); err != nil {
 			return 0, err
 		}

@@ -13,12 +13,11 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/pki"
 )
 
-const (
-	// operatorPoll separates two requests of the operator.
-	operatorPoll = 500 * time.Millisecond
-	// A wait is reported when it has lasted for waitNotice, and then at each change of it or after waitReminder.
-	waitNotice, waitReminder = 3 * time.Second, 30 * time.Second
-)
+// A wait is reported when it has lasted for waitNotice, and then at each change of it or after waitReminder.
+const waitNotice, waitReminder = 3 * time.Second, 30 * time.Second
+
+// operatorPace separates two requests of the operator. It grows only during a wait, because most waits are short.
+var operatorPace = backoff.Exponential{Base: 50 * time.Millisecond, Limit: 500 * time.Millisecond}
 
 // phaseTitles describe the phases for the operator.
 var phaseTitles = map[CAPhase]string{
@@ -66,6 +65,7 @@ type CAOperator struct {
 // Run begins a replacement, or continues the one in progress. It returns the last status when the replacement is complete.
 // It waits for as long as a member or the cluster is away.
 func (o *CAOperator) Run(ctx context.Context) (CAStatus, error) {
+	var pause time.Duration
 	for {
 		var status CAStatus
 		err := o.Post(ctx, PathRotateCA, CARequest{Without: o.Without, Now: o.Now}, &status)
@@ -77,6 +77,9 @@ func (o *CAOperator) Run(ctx context.Context) (CAStatus, error) {
 				return status, o.saveCA(status)
 			}
 			err = o.act(ctx, status)
+			if err == nil && len(status.Waiting) == 0 { // the operator has taken a step
+				pause = 0
+			}
 		}
 		switch {
 		case ctx.Err() != nil:
@@ -86,7 +89,8 @@ func (o *CAOperator) Run(ctx context.Context) (CAStatus, error) {
 		case err != nil:
 			o.noteWait("waiting for the cluster: " + err.Error())
 		}
-		backoff.Sleep(ctx, operatorPoll)
+		pause = operatorPace.Next(pause)
+		backoff.Sleep(ctx, pause)
 	}
 }
 

@@ -151,6 +151,9 @@ func (srv *instance) useCA(record join.CARecord) error {
 		return err
 	}
 	srv.announcedCA.Store(new(record.Stage()))
+	if record.Phase.AwaitsNodes() {
+		srv.serverList.WakeAgents() // or they would learn of the stage with their next heartbeat
+	}
 	srv.logger.Info("this server follows the cluster's CA", "stage", record.Stage(), "closed connections", closed)
 	return nil
 }

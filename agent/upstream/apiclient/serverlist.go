@@ -40,6 +40,8 @@ type ServerWatch struct {
 	Local func() []string
 	// Epoch returns the restore epoch that the agent has acted in, if it has acted at all. It may be nil.
 	Epoch func() (epoch uint64, known bool)
+	// CA gets the header of each response, because a server ends the watch to announce a stage. It may be nil.
+	CA CAFollower
 	// Nodes returns the number of nodes, over which the load after a change is spread.
 	Nodes  func() int
 	Logger hclog.Logger
@@ -122,11 +124,19 @@ func (w *ServerWatch) request(ctx context.Context, stored []string) (io.ReadClos
 			req.Header.Set(wire.HeaderKnownEpoch, strconv.FormatUint(epoch, 10))
 		}
 	}
-	body, err := rpc.Open(upstream.WithSearch(ctx, w.local()), w.Transport.RoundTrip, req)
+	body, err := rpc.Open(upstream.WithSearch(ctx, w.local()), w.send, req)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", wire.PathServers, err)
 	}
 	return body, nil
+}
+
+func (w *ServerWatch) send(req *http.Request) (*http.Response, error) {
+	resp, err := w.Transport.RoundTrip(req)
+	if err == nil && w.CA != nil {
+		w.CA.NoteResponse(resp.Header)
+	}
+	return resp, err
 }
 
 func (w *ServerWatch) local() []string {

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -27,7 +28,16 @@ type listServer struct {
 	addresses []string
 	said      []string // the stored list of each request
 	end       func()   // ends the open response
+	ca        headerCounter
 }
+
+// headerCounter is a CAFollower that counts the responses.
+type headerCounter struct {
+	CAFollower
+	atomic.Int32
+}
+
+func (c *headerCounter) NoteResponse(http.Header) { c.Add(1) }
 
 func (s *listServer) RoundTrip(req *http.Request) (*http.Response, error) {
 	s.mu.Lock()
@@ -77,7 +87,8 @@ func watchList(t *testing.T, s *listServer) (stop func() string) {
 		t.Fatal(err)
 	}
 	var log strings.Builder
-	w := &ServerWatch{Pool: pool, Transport: s, Nodes: func() int { return 3 }, Logger: hclog.New(&hclog.LoggerOptions{Output: &log})}
+	logger := hclog.New(&hclog.LoggerOptions{Output: &log})
+	w := &ServerWatch{Pool: pool, Transport: s, CA: &s.ca, Nodes: func() int { return 3 }, Logger: logger}
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	running.Go(func() { w.Run(ctx) })
@@ -101,6 +112,20 @@ func TestServerWatchSaysWhatItHasStored(t *testing.T) {
 		}
 		if said := s.after(time.Hour); len(said) > 12 {
 			t.Errorf("%d requests in an idle hour, want at most 12", len(said))
+		}
+	})
+}
+
+func TestEndOfTheServerWatchLeadsToNewsOfTheCA(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &listServer{addresses: []string{"a:1"}}
+		defer watchList(t, s)()
+		s.after(time.Minute)
+		before := s.ca.Load()
+		s.change("a:1")
+		s.after(100 * time.Millisecond)
+		if noted := s.ca.Load() - before; noted != 1 {
+			t.Errorf("the follower has got %d headers, want 1", noted)
 		}
 	})
 }

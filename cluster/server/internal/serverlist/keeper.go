@@ -10,6 +10,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net/http"
 	"slices"
 	"strconv"
@@ -18,6 +19,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/shepherd-project/shepherd/api/base/backoff"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/internal/task"
 	"github.com/shepherd-project/shepherd/cluster/port"
@@ -31,6 +33,9 @@ const (
 	maxWatches = 8
 	// sendTimeout limits the write of one list.
 	sendTimeout = 10 * time.Second
+	// WakeAgents spreads the ends of the watches over wakeEach for each of them, up to wakeLimit. That is about the
+	// interval of heartbeats, so a large cluster gets no higher peak of requests than without it.
+	wakeEach, wakeLimit = 10 * time.Millisecond, 8 * time.Second
 )
 
 // Cluster is this server's part in the cluster. consensus.Node is one.
@@ -66,6 +71,7 @@ type Keeper struct {
 	mu      sync.Mutex // guards what follows
 	servers []wire.Server
 	changed chan struct{}        // closed when the addresses of servers change
+	woken   chan struct{}        // closed by WakeAgents
 	watches map[string]int       // by node
 	pending map[string]time.Time // since when each node has stored these addresses without a record of that
 }
@@ -74,7 +80,7 @@ type Keeper struct {
 func New(cfg Config) *Keeper {
 	return &Keeper{
 		cfg: cfg, stopped: make(chan struct{}), noted: make(chan struct{}, 1), changed: make(chan struct{}),
-		watches: map[string]int{}, pending: map[string]time.Time{},
+		woken: make(chan struct{}), watches: map[string]int{}, pending: map[string]time.Time{},
 	}
 }
 
@@ -146,6 +152,7 @@ func (k *Keeper) ServeAgent(w http.ResponseWriter, r *http.Request, node string)
 		return
 	}
 	defer k.endWatch(node)
+	woken := k.nextWake() // before the read index, during which the response's header may become outdated
 	if err := k.cfg.ReadIndex(r.Context()); err != nil {
 		k.send(w, http.StatusServiceUnavailable, wire.Error{Message: fmt.Sprintf("this server cannot confirm its server list: %v", err)})
 		return
@@ -169,10 +176,33 @@ func (k *Keeper) ServeAgent(w http.ResponseWriter, r *http.Request, node string)
 	}
 	select {
 	case <-changed:
+	case <-woken:
+		backoff.Sleep(r.Context(), k.wakeDelay())
 	case <-serving.Done(): // this server may miss the next change
 	case <-k.stopped:
 	case <-r.Context().Done():
 	}
+}
+
+// WakeAgents ends the open watches. Their agents ask again, and so read the header of a new response.
+func (k *Keeper) WakeAgents() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	close(k.woken)
+	k.woken = make(chan struct{})
+}
+
+func (k *Keeper) nextWake() <-chan struct{} {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.woken
+}
+
+// wakeDelay is for a caller that has a watch.
+func (k *Keeper) wakeDelay() time.Duration {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return rand.N(min(time.Duration(len(k.watches))*wakeEach, wakeLimit))
 }
 
 // send reports whether the value has left.

@@ -141,6 +141,22 @@ func TestWatchEndsWithAChange(t *testing.T) {
 	})
 }
 
+func TestWakeEndsOnlyTheOpenWatches(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, "a")
+		open := f.watch("w", "a:1")
+		f.WakeAgents()
+		time.Sleep(wakeEach)
+		synctest.Wait()
+		if len(open) == 0 {
+			t.Error("the watch outlasts the wake")
+		}
+		if next := f.watch("w", "a:1"); len(next) > 0 {
+			t.Error("the next watch has ended too")
+		}
+	})
+}
+
 func TestRefusedRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t, "a")
