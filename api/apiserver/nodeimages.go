@@ -33,6 +33,9 @@ const (
 // serveImages serves the images of a node or of a namespace. No layer is buffered or goes through Raft.
 // The response begins when the node is done, so the audit log has the outcome.
 func (s *Server) serveImages(w http.ResponseWriter, r *http.Request, info request.Info) {
+	if !needsEveryAgent(info.Query.Get(imported.ParamStep)) {
+		r = r.WithContext(tunnel.UnlessAbsent(r.Context()))
+	}
 	handle := s.handleNodeImages
 	if info.Kind.Resource == "namespaces" {
 		handle = s.handleNamespaceImages
@@ -52,6 +55,11 @@ func (s *Server) serveImages(w http.ResponseWriter, r *http.Request, info reques
 		return
 	}
 	s.writeBody(w, r, http.StatusOK, "application/json", body)
+}
+
+// needsEveryAgent reports whether a step waits for absent agents, because their images decide what a catalog keeps.
+func needsEveryAgent(step string) bool {
+	return step == imported.StepSend || step == imported.StepTag || step == imported.StepRestore
 }
 
 func auditImages(w http.ResponseWriter, images []wire.ImportedImage) {

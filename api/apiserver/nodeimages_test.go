@@ -2,6 +2,7 @@ package apiserver
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // countingImporter names the image after the archive's size.
@@ -53,6 +55,27 @@ func TestImageImport(t *testing.T) {
 		if e == nil || e.ResponseStatus.Code != c.code || (e.Annotations["shepherd.io/images"] == "web:4000000@sha256:1") != (c.code == 200) {
 			t.Errorf("%+v: audit event %+v", c, e)
 		}
+	}
+}
+
+// The cause shows that a request has not waited for the dial's timeout.
+func TestCommandsDoNotWaitForAnAbsentAgent(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	f.put(readyNode("gone", nil))
+	if err := startAgent(t, f.server.Streams(), "gone", countingImporter).Close(); err != nil {
+		t.Fatal(err)
+	}
+	testenv.Until(t, "the end of the session", func() bool {
+		_, err := f.server.Streams().DialDirect(t.Context(), "gone")
+		return errors.Is(err, ErrNoStream)
+	})
+	for _, request := range []string{
+		"GET images", "DELETE images?image=web:1", "POST images", "POST images?step=export&image=web:1", "GET proxy/network",
+	} {
+		t.Log(request)
+		method, path, _ := strings.Cut(request, " ")
+		f.want(f.do(method, "/api/v1/nodes/gone/"+path, "", ""), http.StatusServiceUnavailable, string(wire.CauseAgentAbsent))
 	}
 }
 

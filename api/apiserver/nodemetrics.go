@@ -63,7 +63,7 @@ func (s *Server) serveNodeMetrics(w http.ResponseWriter, r *http.Request, info r
 	if target.Path == volumemove.PathCopies {
 		target.RawQuery = url.Values{"measure": {r.FormValue("measure")}}.Encode()
 	}
-	if path == "diagnosis" {
+	if path == "diagnosis" || path == "network" {
 		ctx = tunnel.UnlessAbsent(ctx)
 	}
 	resp, err := s.tunnel.Get(ctx, target)

@@ -50,6 +50,7 @@ const (
 	CauseUnsupported   Cause = "Unsupported"   // the release of the server or the agent lacks what was asked for
 	CauseRevoked       Cause = "Revoked"       // the administrator's certificate is of an earlier generation
 	CauseUnknownServer Cause = "UnknownServer" // no member has the name, and none had it
+	CauseAgentAbsent   Cause = "AgentAbsent"   // no server is connected to the node's agent
 )
 
 type causedError struct {

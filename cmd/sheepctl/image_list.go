@@ -115,17 +115,16 @@ func (s *imageScope) listNodes(cmd *cobra.Command, output string) error {
 	}
 	list := newImageList[nodeImage]()
 	var errs []error
-	for _, node := range nodes {
-		held, err := s.api.ListOn(cmd.Context(), node)
-		if err != nil {
-			errs = append(errs, fmt.Errorf("the images of node %s are unknown: %w", node, err))
+	for _, held := range s.api.ListOn(cmd.Context(), nodes) {
+		if held.Err != nil {
+			errs = append(errs, fmt.Errorf("the images of node %s are unknown: %w", held.Node, held.Err))
 		}
-		for _, h := range held {
+		for _, h := range held.Items {
 			i := slices.IndexFunc(list.Items, func(i nodeImage) bool { return i.Name == h.Name && i.Digest == h.Digest })
 			if i < 0 {
 				i, list.Items = len(list.Items), append(list.Items, nodeImage{Name: h.Name, Digest: h.Digest})
 			}
-			list.Items[i].Nodes = append(list.Items[i].Nodes, node)
+			list.Items[i].Nodes = append(list.Items[i].Nodes, held.Node)
 		}
 	}
 	slices.SortStableFunc(list.Items, func(a, b nodeImage) int { return strings.Compare(a.Name, b.Name) })

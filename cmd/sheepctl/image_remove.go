@@ -78,14 +78,13 @@ func (s *imageScope) removeFromNodes(cmd *cobra.Command, names []string) error {
 	}
 	var errs []error
 	gone := map[string]bool{}
-	for _, node := range nodes {
-		removed, err := s.api.RemoveOn(ctx, node, names)
-		if err != nil {
-			errs = append(errs, fmt.Errorf("node %s may still have the images; repeat the command: %w", node, err))
+	for _, removed := range s.api.RemoveOn(ctx, nodes, names) {
+		if removed.Err != nil {
+			errs = append(errs, fmt.Errorf("node %s may still have the images; repeat the command: %w", removed.Node, removed.Err))
 		}
-		for _, name := range removed {
+		for _, name := range removed.Items {
 			gone[wire.ShortImageName(name)] = true
-			_, err := fmt.Fprintf(s.api.Out, "%s: image %q deleted\n", node, name)
+			_, err := fmt.Fprintf(s.api.Out, "%s: image %q deleted\n", removed.Node, name)
 			errs = append(errs, err)
 		}
 	}

@@ -6,6 +6,10 @@ import (
 	"fmt"
 	"net"
 	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // reconnectGrace is how long an agent whose session has ended may take to open another before it counts as absent.
@@ -18,10 +22,24 @@ var errAbsent = fmt.Errorf("%w to any server", ErrNoStream)
 // unlessAbsent is the key of a context's value; see UnlessAbsent.
 type unlessAbsent struct{}
 
-// UnlessAbsent marks the requests of a caller that gathers evidence from many agents. Such a request waits for a slow
+// UnlessAbsent marks the requests of a caller that asks many agents while a user waits. Such a request waits for a slow
 // agent as long as any other, but not for an agent to start.
 func UnlessAbsent(ctx context.Context) context.Context {
 	return context.WithValue(ctx, unlessAbsent{}, true)
+}
+
+// established is the key of a context's value. It marks the dial of a node whose agent has had the time to connect.
+type established struct{}
+
+// withSignsOfAbsence adds what the Node tells to the context of UnlessAbsent.
+func withSignsOfAbsence(ctx context.Context, node *corev1.Node) context.Context {
+	if wire.VerdictOf(node) != wire.Reachable { // the session of a dead machine lasts for seconds after its verdict
+		ctx = context.WithValue(ctx, promptly{}, true)
+	}
+	if time.Since(node.CreationTimestamp.Time) > settleTime { // a wrong clock only adds or drops reconnectGrace
+		ctx = context.WithValue(ctx, established{}, true)
+	}
+	return ctx
 }
 
 // dialUnlessAbsent gives up when the other servers have no session either, and none is to be expected.
@@ -36,7 +54,8 @@ func (s *Streams) dialUnlessAbsent(ctx context.Context, node string) (net.Conn, 
 			conn, err = s.relays.General(ctx, node)
 		}
 		hasNoRelay := err != nil && ctx.Err() == nil && !errors.Is(err, ErrRelaysFull)
-		if hasNoRelay && !s.expects(node, began) {
+		mayBeNew := ctx.Value(established{}) == nil && time.Since(began) < reconnectGrace
+		if hasNoRelay && !s.expects(node, mayBeNew) {
 			cancel(errAbsent)
 		}
 		return conn, err
@@ -49,7 +68,7 @@ func (s *Streams) dialUnlessAbsent(ctx context.Context, node string) (net.Conn, 
 
 // expects reports whether the node's agent has a session, or may be about to open one. The grace counts from the end of
 // the last session, so a command with several requests waits only once.
-func (s *Streams) expects(node string, dialBegan time.Time) bool {
+func (s *Streams) expects(node string, mayBeNew bool) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.sessions[node] != nil {
@@ -58,5 +77,5 @@ func (s *Streams) expects(node string, dialBegan time.Time) bool {
 	if ended, hadSession := s.since[node]; hadSession {
 		return time.Since(ended) < reconnectGrace
 	}
-	return time.Since(s.created) < settleTime || time.Since(dialBegan) < reconnectGrace
+	return time.Since(s.created) < settleTime || mayBeNew
 }

@@ -7,6 +7,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
 // relayFrom is another server to which the agent connects at some time, and then responds with a delay.
@@ -27,6 +30,7 @@ func TestEvidenceWaitsOnlyForAnAgentThatIsThere(t *testing.T) {
 		name            string
 		isOnlyServer    bool
 		uptime, exited  time.Duration // how long ago the server has started, and the agent's session has ended
+		nodeAge         time.Duration
 		connects, delay time.Duration // at another server
 		want            error
 		takes           time.Duration
@@ -35,9 +39,10 @@ func TestEvidenceWaitsOnlyForAnAgentThatIsThere(t *testing.T) {
 		{name: "one that has just exited", uptime: time.Minute, connects: never, want: errAbsent, takes: 500 * ms},
 		{name: "the same at an only server", isOnlyServer: true, uptime: time.Minute, want: errAbsent, takes: 500 * ms},
 		{name: "one that was never connected", uptime: time.Minute, exited: never, connects: never, want: errAbsent, takes: 500 * ms},
+		{name: "the same of an old node", uptime: time.Minute, nodeAge: time.Hour, exited: never, connects: never, want: errAbsent},
 		{name: "a slow agent at another server", uptime: time.Minute, exited: time.Second, delay: slow, takes: slow},
 		{name: "an agent that reconnects", uptime: time.Minute, connects: 300 * ms, takes: 500 * ms},
-		{name: "a server that has just started", exited: never, connects: slow, takes: slow},
+		{name: "a server that has just started", nodeAge: time.Hour, exited: never, connects: slow, takes: slow},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -49,7 +54,8 @@ func TestEvidenceWaitsOnlyForAnAgentThatIsThere(t *testing.T) {
 				if !c.isOnlyServer {
 					s.SetRelays(Relays{General: relayFrom(began.Add(c.connects), c.delay)})
 				}
-				ctx, cancel := context.WithTimeout(UnlessAbsent(t.Context()), 5*time.Second)
+				node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{CreationTimestamp: metav1.NewTime(began.Add(-c.nodeAge))}}
+				ctx, cancel := context.WithTimeout(withSignsOfAbsence(UnlessAbsent(t.Context()), node), 5*time.Second)
 				defer cancel()
 				_, err := s.Dial(ctx, "n")
 				if took := time.Since(began); !errors.Is(err, c.want) || took != c.takes {

@@ -77,9 +77,8 @@ func (t *Tunnel) dialAgent(ctx context.Context, _, addr string) (net.Conn, error
 	if err != nil || !found || !wire.NodeReady(node) {
 		timeout = min(timeout, notReadyTimeout)
 	}
-	// The session of a dead machine lasts for seconds after its verdict.
-	if err == nil && found && ctx.Value(unlessAbsent{}) != nil && wire.VerdictOf(node) != wire.Reachable {
-		ctx = context.WithValue(ctx, promptly{}, true)
+	if err == nil && found && ctx.Value(unlessAbsent{}) != nil {
+		ctx = withSignsOfAbsence(ctx, node)
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -144,7 +143,7 @@ func unsupported(node string) error {
 }
 
 // causeAbsent marks the 503 for errAbsent.
-const causeAbsent metav1.CauseType = "AgentAbsent"
+const causeAbsent = metav1.CauseType(wire.CauseAgentAbsent)
 
 func absent(node string) error {
 	err := apierrors.NewServiceUnavailable(Unreachable(node, ErrNoStream).Error())

@@ -14,12 +14,15 @@ import (
 	"sync/atomic"
 	"time"
 
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/transport"
 
 	"github.com/shepherd-project/shepherd/api/base/input"
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/imported"
 	"github.com/shepherd-project/shepherd/cmd/internal/support"
 )
 
@@ -28,8 +31,10 @@ const (
 	retryInterval    = time.Second
 	// An import is idempotent, so it is repeated after a broken connection and at a busy node.
 	attemptsBroken, attemptsBusy = 3, 25
-	maxResponse                  = 8 << 20
-	unknownSize                  = -1
+	// restartGrace is how long a command repeats its changes on nodes whose agents are absent. An agent may be restarting.
+	restartGrace = 2 * time.Second
+	maxResponse  = 8 << 20
+	unknownSize  = -1
 )
 
 // call is a request for the images of a node or of a namespace.
@@ -62,6 +67,8 @@ func jsonBody(value any) (*payload, error) {
 type statusError struct {
 	code    int
 	message string
+	// agentAbsent says that no server is connected to the node's agent.
+	agentAbsent bool
 }
 
 func (e *statusError) Error() string { return e.message }
@@ -83,6 +90,19 @@ func attemptsFor(err error) int {
 		return attemptsBroken
 	}
 	return 1
+}
+
+// mayRepeat reports whether a call that has failed so often gets another attempt. All calls share restartGrace, so a
+// command waits once, however many agents are absent.
+func (u *Upload) mayRepeat(c call, err error, attempts int) bool {
+	if refused, ok := errors.AsType[*statusError](err); !ok || !refused.agentAbsent {
+		return attempts < attemptsFor(err)
+	}
+	if c.method == http.MethodGet || c.query.Get(imported.ParamStep) == imported.StepExport {
+		return false
+	}
+	u.firstAbsence.CompareAndSwap(nil, new(time.Now()))
+	return time.Since(*u.firstAbsence.Load()) < restartGrace
 }
 
 // request makes a call, with retries, and decodes the response. label begins its lines of progress.
@@ -107,7 +127,7 @@ func (u *Upload) request(ctx context.Context, label string, c call, response any
 	target.RawQuery = c.query.Encode()
 	for attempt := 1; ; attempt++ {
 		err := u.attempt(ctx, client, label, target.String(), c, response)
-		if err == nil || ctx.Err() != nil || attempt >= attemptsFor(err) {
+		if err == nil || ctx.Err() != nil || !u.mayRepeat(c, err, attempt) {
 			return err
 		}
 		u.printf(u.ErrOut, "%s: retrying: %v\n", label, err)
@@ -154,7 +174,8 @@ func (u *Upload) attempt(ctx context.Context, client *http.Client, label, target
 	if isUnknownPath || resp.StatusCode == http.StatusMethodNotAllowed {
 		status.Message += ". " + support.UnknownPath
 	}
-	return &statusError{code: resp.StatusCode, message: status.Message}
+	agentAbsent := apierrors.HasStatusCause(&apierrors.StatusError{ErrStatus: status}, metav1.CauseType(wire.CauseAgentAbsent))
+	return &statusError{code: resp.StatusCode, message: status.Message, agentAbsent: agentAbsent}
 }
 
 type counter struct{ n *atomic.Int64 }

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 	"k8s.io/client-go/rest"
@@ -20,7 +21,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire/imported"
 )
 
-// parallel is how many nodes are served at once.
+// parallel is how many nodes get layers at once.
 const parallel = 4
 
 // Upload makes the requests of one command. Only Run needs Archive.
@@ -30,6 +31,8 @@ type Upload struct {
 	Out, ErrOut io.Writer // results; progress and failures
 	// Stored counts the nodes that have stored the archive.
 	Stored atomic.Int32
+
+	firstAbsence atomic.Pointer[time.Time] // when an agent was first found absent
 
 	mu       sync.Mutex
 	printErr error
