@@ -47,19 +47,26 @@ func (n namespace) locked() bool {
 // Invariant: the label stops no pod that is expected to start. It would not stop a running pod, but
 // its replacement, so templates count as well. A level that somebody has chosen stays, and
 // kube-system is where storage and network drivers are installed later.
-func (n namespace) mayEnforce() bool {
-	_, labelled := n.Labels[podsecurity.EnforceLevelLabel]
-	return !labelled && len(n.violations) == 0 && n.Name != metav1.NamespaceSystem
+func (m *Manager) mayEnforce(ctx context.Context, n namespace) (bool, error) {
+	if _, labelled := n.Labels[podsecurity.EnforceLevelLabel]; labelled || n.Name == metav1.NamespaceSystem {
+		return false, nil
+	}
+	violations, err := m.violations(ctx, n)
+	return err == nil && len(violations) == 0, err
 }
 
 // enforceBaseline sets the level if it may, and locks one that is enforced. It returns that level, or "".
 func (m *Manager) enforceBaseline(ctx context.Context, name string) (level string, _ error) {
 	err := retry.RetryOnConflict(retry.DefaultRetry, func() error {
-		n, err := m.namespace(ctx, name)
-		if err != nil || !n.enforced() && !n.mayEnforce() {
+		current, err := m.Client.CoreV1().Namespaces().Get(ctx, name, metav1.GetOptions{})
+		if err != nil {
 			return err
 		}
+		n := namespace{Namespace: current}
 		if !n.enforced() {
+			if may, err := m.mayEnforce(ctx, n); !may {
+				return err
+			}
 			metav1.SetMetaDataLabel(&n.ObjectMeta, podsecurity.EnforceLevelLabel, string(podsecurity.LevelBaseline))
 		}
 		metav1.SetMetaDataAnnotation(&n.ObjectMeta, access.AnnotationPodSecurityLock, "true")
@@ -72,13 +79,20 @@ func (m *Manager) enforceBaseline(ctx context.Context, name string) (level strin
 	return level, err
 }
 
+// namespace reads a namespace with its violations.
 func (m *Manager) namespace(ctx context.Context, name string) (n namespace, err error) {
 	if n.Namespace, err = m.Client.CoreV1().Namespaces().Get(ctx, name, metav1.GetOptions{}); err != nil {
 		return n, err
 	}
+	n.violations, err = m.violations(ctx, n)
+	return n, err
+}
+
+// violations lists the objects as protobuf, because decoding JSON would be most of a grant's time in a large namespace.
+func (m *Manager) violations(ctx context.Context, n namespace) (found []string, _ error) {
 	checks, err := policy.NewEvaluator(policy.DefaultChecks(), nil)
 	if err != nil {
-		return n, err
+		return nil, err
 	}
 	baseline := podsecurity.LevelVersion{Level: podsecurity.LevelBaseline, Version: podsecurity.LatestVersion()}
 	if pinned, err := podsecurity.ParseVersion(n.Labels[podsecurity.EnforceVersionLabel]); err == nil {
@@ -92,26 +106,28 @@ func (m *Manager) namespace(ctx context.Context, name string) (n namespace, err 
 		{apps, "deployment"}, {apps, "statefulset"}, {apps, "daemonset"}, {batch, "cronjob"},
 		{batch, "job"}, {apps, "replicaset"}, {core, "replicationcontroller"}, {core, "pod"},
 	} {
+		if n.enforced() && kind.name != "pod" {
+			continue
+		}
 		pages := pager.New(func(ctx context.Context, options metav1.ListOptions) (runtime.Object, error) {
-			return kind.client.Get().Namespace(name).Resource(kind.name+"s").
+			return kind.client.Get().UseProtobufAsDefault().Namespace(n.Name).Resource(kind.name+"s").
 				SpecificallyVersionedParams(&options, metav1.ParameterCodec, metav1.SchemeGroupVersion).Do(ctx).Get()
 		})
 		err := pages.EachListItem(ctx, metav1.ListOptions{}, func(obj runtime.Object) error {
 			pod := activeTemplate(obj)
-			_, isPod := obj.(*corev1.Pod)
-			if pod == nil || n.enforced() && !isPod {
+			if pod == nil {
 				return nil
 			}
 			if result := policy.AggregateCheckResults(checks.EvaluatePod(baseline, &pod.ObjectMeta, &pod.Spec)); !result.Allowed {
-				n.violations = append(n.violations, fmt.Sprintf("%s/%s (%s)", kind.name, obj.(metav1.Object).GetName(), result.ForbiddenReason()))
+				found = append(found, fmt.Sprintf("%s/%s (%s)", kind.name, obj.(metav1.Object).GetName(), result.ForbiddenReason()))
 			}
 			return nil
 		})
 		if err != nil {
-			return n, err
+			return nil, err
 		}
 	}
-	return n, nil
+	return found, nil
 }
 
 // activeTemplate returns the pod that an object is or creates. It returns nil for what has
