@@ -46,11 +46,13 @@ func (u *up) planCARejoins(ctx context.Context) error {
 	if u.caReplaced {
 		status, _ = u.First().Status(ctx) // without it, only the certificates tell
 	}
-	for _, s := range u.Services(u.mayHaveMissedCA) {
-		hasOtherCA, err := u.installer.HasOtherCA(ctx, s)
-		if err != nil {
-			return err
-		}
+	services := u.Services(u.mayHaveMissedCA)
+	withOtherCA, err := machine.Map(services, func(s *machine.Service) (bool, error) { return u.installer.HasOtherCA(ctx, s) })
+	if err != nil {
+		return err
+	}
+	for i, s := range services {
+		hasOtherCA := withOtherCA[i]
 		_, notMember := s.In(status)
 		wasDropped := s.Role == layout.Server && status.Leader != "" && notMember != nil && s.Joined.Entered // after it had got the new CA
 		switch {

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/base/input"
@@ -98,7 +99,7 @@ func (u *upgrade) plan(ctx context.Context) error {
 		u.Say("nothing to upgrade: all listed machines run these programs and are healthy")
 		return nil
 	}
-	if err := session.Steps(ctx, u.pending[0].Host.Upload, u.checkDowngrade); err != nil {
+	if err := u.upload(ctx); err != nil {
 		return err
 	}
 	if err := machine.Each(machine.HostsOf(u.pending), func(h *machine.Host) error { return u.stage(ctx, h) }); err != nil {
@@ -262,11 +263,30 @@ func (u *upgrade) wayBack(version string) string {
 		"--servers", strings.Join(servers, ","), "--workers", strings.Join(workers, ",")), input.Printable(saved.By))
 }
 
-// stage uploads the release, and lets it check the machine's configuration files.
-func (u *upgrade) stage(ctx context.Context, h *machine.Host) error {
-	if err := h.Upload(ctx); err != nil {
-		return err
+// upload sends the programs to the machines in parallel. The first machine also judges the release. If it fails, no
+// further upload begins, and only its error is reported, because the others would repeat it.
+func (u *upgrade) upload(ctx context.Context) error {
+	first := u.pending[0].Host
+	var refusal atomic.Pointer[error]
+	err := machine.Each(machine.HostsOf(u.pending), func(h *machine.Host) error {
+		switch {
+		case h == first:
+			if err := session.Steps(ctx, h.Upload, u.checkDowngrade); err != nil {
+				refusal.Store(&err)
+			}
+		case refusal.Load() == nil:
+			return h.Upload(ctx)
+		}
+		return nil
+	})
+	if refused := refusal.Load(); refused != nil {
+		return *refused
 	}
+	return err
+}
+
+// stage adds the package to the uploaded release, and lets the release check the machine's configuration files.
+func (u *upgrade) stage(ctx context.Context, h *machine.Host) error {
 	if h.Packager != "" {
 		file, err := u.Link.Source.File(h.Arch, h.Packager)
 		if err != nil {

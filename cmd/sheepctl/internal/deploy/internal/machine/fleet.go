@@ -59,16 +59,24 @@ const parallelHosts = 8 // below sshd's MaxStartups, for jump hosts
 
 // Each works in parallel and reports all failures, so that one run shows everything to repair.
 func Each[T any](items []T, work func(T) error) error {
+	_, err := Map(items, func(item T) (struct{}, error) { return struct{}{}, work(item) })
+	return err
+}
+
+// Map is Each for work with a result. The results are in the order of the items.
+func Map[T, Result any](items []T, work func(T) (Result, error)) ([]Result, error) {
+	results := make([]Result, len(items))
 	errs := make([]error, len(items))
 	var group errgroup.Group
 	group.SetLimit(parallelHosts)
 	for i, item := range items {
 		group.Go(func() error {
-			errs[i] = work(item)
+			results[i], errs[i] = work(item)
 			return nil
 		})
 	}
-	return errors.Join(group.Wait(), errors.Join(errs...))
+	_ = group.Wait() // errs has the errors
+	return results, errors.Join(errs...)
 }
 
 // Agents returns those on the listed machines.

@@ -21,12 +21,17 @@ import (
 // handoverFile, in a data directory, has a list of claimdata.Handover. Like the volumes, it outlives a restore.
 const handoverFile = "/volume-handovers.json"
 
+// hostFile is a file on a machine.
+type hostFile struct {
+	host *machine.Host
+	path string
+}
+
 // handoverFiles returns the files of the machines that respond, each once.
-func (x *Transfer) handoverFiles(wanted func(*machine.Service) bool) map[*machine.Host][]string {
-	files := map[*machine.Host][]string{}
+func (x *Transfer) handoverFiles(wanted func(*machine.Service) bool) (files []hostFile) {
 	for _, s := range x.Services(func(s *machine.Service) bool { return s.Host.Err == nil && wanted(s) }) {
-		if path := s.DataDir() + handoverFile; !slices.Contains(files[s.Host], path) {
-			files[s.Host] = append(files[s.Host], path)
+		if file := (hostFile{s.Host, s.DataDir() + handoverFile}); !slices.Contains(files, file) {
+			files = append(files, file)
 		}
 	}
 	return files
@@ -80,14 +85,13 @@ func (x *Transfer) Handovers(ctx context.Context) ([]claimdata.Handover, error) 
 	if err != nil {
 		return nil, err
 	}
-	for h, paths := range x.handoverFiles(func(*machine.Service) bool { return true }) {
-		for _, path := range paths {
-			list, err := readHandovers(ctx, h, path)
-			if err != nil {
-				return nil, err
-			}
-			all = claimdata.MergeHandovers(all, list)
-		}
+	files := x.handoverFiles(func(*machine.Service) bool { return true })
+	lists, err := machine.Map(files, func(f hostFile) ([]claimdata.Handover, error) { return readHandovers(ctx, f.host, f.path) })
+	if err != nil {
+		return nil, err
+	}
+	for _, list := range lists {
+		all = claimdata.MergeHandovers(all, list)
 	}
 	return all, nil
 }
@@ -104,13 +108,11 @@ func (x *Transfer) recordHandovers(ctx context.Context, volumes []LocalVolume) {
 	if len(added) == 0 || pki.IsRehearsal(x.First().Joined.ClusterID) {
 		return
 	}
-	err := x.addOwnHandovers(added)
-	for h, paths := range x.handoverFiles((*machine.Service).Member) {
-		for _, path := range paths {
-			err = errors.Join(err, addHandovers(ctx, h, path, added))
-		}
-	}
-	if err != nil {
+	errOwn := x.addOwnHandovers(added)
+	errOthers := machine.Each(x.handoverFiles((*machine.Service).Member), func(f hostFile) error {
+		return addHandovers(ctx, f.host, f.path, added)
+	})
+	if err := errors.Join(errOwn, errOthers); err != nil {
 		x.SayOnce("warning: a later restore may not know which nodes have got the lost volumes: %v", err)
 	}
 }
