@@ -262,6 +262,18 @@ func timeTeamCommands(b *testing.B, scale int) {
 	s.time("image import -n team-0 --from default/shop:0", "image export -n default shop:0 ~/shop.tar", "image rm -n default shop:new")
 	s.time("run task --from deployment/web --image cluster.local/default/shop:0 -- /team-tools exit 0")
 
+	// The simulated nodes have no agents, so these commands fail for them.
+	namesAbsentNode := func(code int, output string) bool { return code != 0 && strings.Contains(output, "node-0") }
+	s.timeUntil("image import --all-nodes "+archiveOf("tools", "e2e/spare:1"), namesAbsentNode)
+	s.timeUntil("image list --all-nodes", namesAbsentNode)
+	s.time("image export --all-nodes e2e/spare:1 ~/spare.tar")
+	s.timeUntil("image rm --all-nodes e2e/spare:1", namesAbsentNode)
+
+	// All sites lead to this Deployment, so its release has a trial.
+	s.run(b, "annotate", "deployment", "web", "shepherd.io/auto-rollback=true")
+	s.run(b, "set", "env", "deployment/web", "RELEASE=2")
+	s.time("rollout status deployment/web")
+
 	secrets := c.client.CoreV1().Secrets("default")
 	s.run(b, "create", "secret", "generic", "edited")
 	for i := range editsPerUnit * scale {

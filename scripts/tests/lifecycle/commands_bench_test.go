@@ -3,6 +3,7 @@ package lifecycle
 import (
 	"flag"
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -10,6 +11,7 @@ import (
 
 var (
 	timedMachines = flag.Int("lifecycle.machines", 0, "time the commands over SSH on this many machines, from 3 to 90")
+	timedCommands = flag.String("lifecycle.commands", "", "after the installation, time only the commands that match this pattern")
 	timedBaseline = flag.String("lifecycle.baseline", "", "also time the repeatable commands with this sheepctl, in -lifecycle.work")
 )
 
@@ -21,6 +23,8 @@ func TestTimesOfCommands(t *testing.T) {
 	if *timedMachines == 0 {
 		t.Skip("it needs -lifecycle.machines")
 	}
+	selected, err := regexp.Compile(*timedCommands)
+	must(t, err)
 	var names []string
 	for i := range *timedMachines {
 		names = append(names, fmt.Sprint("m", i+1))
@@ -32,26 +36,37 @@ func TestTimesOfCommands(t *testing.T) {
 		strings.Join(names, ", ")))
 	s.timeCommand("up", "sheepctl cluster up -f cluster.yaml")
 
+	timeIfSelected := func(name, command string) {
+		if selected.MatchString(name) {
+			s.timeCommand(name, command)
+		}
+	}
 	clients := []string{"sheepctl"}
 	if *timedBaseline != "" {
 		clients = []string{"/builds/" + *timedBaseline, "sheepctl"}
 	}
 	for i, client := range clients {
 		cluster := client + " cluster "
-		s.timeCommand("no change", cluster+"up -f cluster.yaml")
-		s.timeCommand("nothing to upgrade", cluster+"upgrade -f cluster.yaml --no-encryption --backup unused.backup")
-		laptop.ok(fmt.Sprintf("sed -i /^worker-settings/d cluster.yaml; echo 'worker-settings: {max-pods: %d}' >>cluster.yaml", 50+i))
-		s.timeCommand("a setting of all agents", cluster+"up -f cluster.yaml")
+		timeIfSelected("no-change", cluster+"up -f cluster.yaml")
+		timeIfSelected("nothing-newer", cluster+"upgrade -f cluster.yaml --no-encryption --backup unused.backup")
+		if selected.MatchString("setting") {
+			laptop.ok(fmt.Sprintf("sed -i /^worker-settings/d cluster.yaml; echo 'worker-settings: {max-pods: %d}' >>cluster.yaml", 50+i))
+			s.timeCommand("setting", cluster+"up -f cluster.yaml")
+		}
 	}
-	s.timeCommand("status", "sheepctl cluster status")
-	s.timeCommand("describe", "sheepctl cluster describe -f cluster.yaml")
-	s.timeCommand("rotate-ca", "sheepctl cluster rotate-ca --now")
-	s.timeCommand("reboot", "sheepctl cluster reboot --yes "+last)
-	s.addHost("spare", byte(len(names)+1))
-	s.timeCommand("replace", "sheepctl cluster replace m2 spare --from /builds/new/bin --yes")
+	timeIfSelected("status", "sheepctl cluster status")
+	timeIfSelected("describe", "sheepctl cluster describe -f cluster.yaml")
+	timeIfSelected("image-import", "sheepctl image import --all-nodes /builds/web.tar")
+	timeIfSelected("image-list", "sheepctl image list --all-nodes")
+	timeIfSelected("rotate-ca", "sheepctl cluster rotate-ca --now")
+	timeIfSelected("reboot", "sheepctl cluster reboot --yes "+last)
+	if selected.MatchString("replace") {
+		s.addHost("spare", byte(len(names)+1))
+		s.timeCommand("replace", "sheepctl cluster replace m2 spare --from /builds/new/bin --yes")
+	}
 	laptop.ok("cp -r /builds/new/bin release; echo >>release/shepherd") // an upgrade goes by this program's checksum
-	s.timeCommand("upgrade", "sheepctl cluster upgrade --from release --no-encryption --backup upgrade.backup")
-	s.timeCommand("remove", "sheepctl cluster remove --machine --yes "+last)
+	timeIfSelected("upgrade", "sheepctl cluster upgrade --from release --no-encryption --backup upgrade.backup")
+	timeIfSelected("remove", "sheepctl cluster remove --machine --yes "+last)
 }
 
 // timeCommand runs a command on the laptop, and logs its output, whose lines have times. Its CPU time includes that of ssh.
