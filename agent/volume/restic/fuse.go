@@ -35,13 +35,16 @@ func openFUSE(dir string) (int, error) {
 }
 
 // serveFUSE mounts a file system for the time of use. When it returns, no request is in flight.
-func serveFUSE(dir string, fs fuse.RawFileSystem, use func() error) error {
+func serveFUSE(dir string, fs fuse.RawFileSystem, writable bool, use func() error) error {
 	device, err := openFUSE(dir)
 	if err != nil {
 		return &os.PathError{Op: "open", Path: "/dev/fuse", Err: err}
 	}
 	options := fmt.Sprintf("fd=%d,rootmode=%o,user_id=%d,group_id=%d", device, unix.S_IFDIR, os.Getuid(), os.Getgid())
-	const flags = unix.MS_NODEV | unix.MS_NOSUID | unix.MS_NOEXEC | unix.MS_NOATIME
+	flags := uintptr(unix.MS_NODEV | unix.MS_NOSUID | unix.MS_NOEXEC | unix.MS_NOATIME)
+	if !writable {
+		flags |= unix.MS_RDONLY // otherwise the kernel asks for a file's attributes again after each read, despite MS_NOATIME
+	}
 	if err := unix.Mount("shepherd", dir, "fuse", flags, options); err != nil {
 		return errors.Join(fmt.Errorf("mount FUSE at %s: %w", dir, err), unix.Close(device))
 	}

@@ -16,7 +16,7 @@ type mounts struct {
 	writeOnly string
 	// memoryDir gets a tmpfs, whose files count against the memory limit of their writer.
 	memoryDir string
-	// fuse is mounted at fuseDir.
+	// fuse is mounted at fuseDir. It is read-only unless writeOnly is set.
 	fuse    fuse.RawFileSystem
 	fuseDir string
 	// keepXattrs forbids the removal of extended attributes; see xattrs.go.
@@ -60,7 +60,7 @@ func (m mounts) enterOnThread(use func() error) error {
 	if m.fuse == nil {
 		return restricted()
 	}
-	return serveFUSE(m.fuseDir, m.fuse, restricted)
+	return serveFUSE(m.fuseDir, m.fuse, m.writeOnly != "", restricted)
 }
 
 func (m mounts) restrict() error {

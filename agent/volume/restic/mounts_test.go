@@ -50,6 +50,21 @@ func TestFUSEWithoutADeviceNode(t *testing.T) {
 	}
 }
 
+func TestFUSEIsReadOnlyUnlessResticRestores(t *testing.T) {
+	testenv.Root(t)
+	backing, dir := t.TempDir(), t.TempDir()
+	if err := CheckFUSE(dir); err != nil {
+		t.Skip("needs FUSE:", err)
+	}
+	var out strings.Builder
+	cmd := exec.Command("sh", "-c", `echo data >"$1/file"`, "sh", dir)
+	cmd.Stderr, cmd.Env = &out, []string{"PATH=" + os.Getenv("PATH")}
+	err := mounts{fuse: newSparseFS(backing), fuseDir: dir}.enter(cmd.Run)
+	if err == nil || !strings.Contains(out.String(), "Read-only file system") {
+		t.Errorf("error = %v with %q, want a refusal of the write", err, out.String())
+	}
+}
+
 type panickingFS struct{ fuse.RawFileSystem }
 
 func (panickingFS) Lookup(<-chan struct{}, *fuse.InHeader, string, *fuse.EntryOut) fuse.Status {

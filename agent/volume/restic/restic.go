@@ -102,6 +102,7 @@ func (p Program) Backup(ctx context.Context, j Job, at time.Time) (Snapshot, err
 
 // View is treecopy.View. Its inode numbers and ctimes prove a file unchanged.
 type View interface {
+	// FileSystem returns a file system for one run of restic.
 	FileSystem() fuse.RawFileSystem
 	// Err says why a read has failed, or is nil.
 	Err() error
@@ -111,18 +112,19 @@ type View interface {
 // an empty parent means the claim's newest backup. If some files cannot be read, it returns the
 // View's error, and a snapshot of the others as the parent for another attempt.
 func (p Program) BackupView(ctx context.Context, j Job, at time.Time, view View, parent string) (Snapshot, error) {
-	m := mounts{fuse: view.FileSystem(), fuseDir: filepath.Join(j.Dir, DataDir)}
-	if err := os.MkdirAll(m.fuseDir, 0o700); err != nil {
+	dir := filepath.Join(j.Dir, DataDir)
+	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return Snapshot{}, err
 	}
+	newMounts := func() mounts { return mounts{fuse: view.FileSystem(), fuseDir: dir} }
 	relay := &proxy{Job: j, only: parent}
-	snapshot, err := p.backup(ctx, relay, m, at)
+	snapshot, err := p.backup(ctx, relay, newMounts(), at)
 	unexplained := err != nil && ctx.Err() == nil && relay.lastFailure() == nil
 	incomplete := func() bool { return view.Err() != nil && relay.savedSnapshot() != "" }
 	if unexplained && !incomplete() && relay.readSnapshot.Load() {
 		// The parent may be damaged. The leader finds that out when it checks a new snapshot.
 		relay = &proxy{Job: j}
-		snapshot, err = p.backup(ctx, relay, m, at, "--force")
+		snapshot, err = p.backup(ctx, relay, newMounts(), at, "--force")
 	}
 	if incomplete() {
 		return Snapshot{ID: relay.savedSnapshot()}, view.Err()

@@ -15,11 +15,12 @@ import (
 
 // View is a tree at one instant. It is safe for concurrent use, until the function that got it returns.
 type View struct {
-	copier    *copier
-	source    *source
-	nodes     []node // in breadth-first order, so the children of a directory are adjacent
-	hasXattrs bool
-	bootID    []byte
+	copier *copier
+	source *source
+	nodes  []node // in breadth-first order, so the children of a directory are adjacent
+	bootID []byte
+	// xattrsBelowTop says that a file other than the top directory has extended attributes.
+	xattrsBelowTop bool
 
 	mu    sync.Mutex
 	stale map[*inode]bool
@@ -40,7 +41,9 @@ func newView(c *copier, s *source) (*View, error) {
 	v := &View{copier: c, source: s, nodes: []node{{entry: &s.top}}, bootID: bootID, stale: map[*inode]bool{}}
 	for i := 0; i < len(v.nodes); i++ {
 		e := v.nodes[i].entry
-		v.hasXattrs = v.hasXattrs || len(e.inode.xattrs) > 0
+		if i > 0 && len(e.inode.xattrs) > 0 {
+			v.xattrsBelowTop = true
+		}
 		v.nodes[i].firstChild = int32(len(v.nodes))
 		slices.SortFunc(e.children, func(a, b entry) int { return strings.Compare(a.name, b.name) })
 		for child := range e.children {

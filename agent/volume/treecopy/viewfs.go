@@ -5,6 +5,7 @@ import (
 	"hash/fnv"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -14,16 +15,20 @@ import (
 // cacheTime is how long the kernel may keep names and attributes. They never change.
 const cacheTime = 24 * time.Hour
 
-// FileSystem returns the View as a read-only FUSE file system.
+// FileSystem returns the View as a read-only FUSE file system, for one mount and one walk from the top.
 //
 // Two files with the same inode number and ctime have the same content, also in different Views.
 // So a reader may skip what it has read in an earlier round, or for an earlier backup.
-func (v *View) FileSystem() fuse.RawFileSystem { return viewFS{fuse.NewDefaultRawFileSystem(), v} }
+func (v *View) FileSystem() fuse.RawFileSystem {
+	return viewFS{RawFileSystem: fuse.NewDefaultRawFileSystem(), view: v, topListed: new(atomic.Bool)}
+}
 
 // viewFS derives the ID of a FUSE node from its index in View.nodes.
 type viewFS struct {
 	fuse.RawFileSystem
 	view *View
+	// topListed says that the reader has got the names of the top directory's extended attributes.
+	topListed *atomic.Bool
 }
 
 func (f viewFS) node(id uint64) node { return f.view.nodes[id-fuse.FUSE_ROOT_ID] }
@@ -80,7 +85,8 @@ func (f viewFS) Readlink(_ <-chan struct{}, in *fuse.InHeader) ([]byte, fuse.Sta
 	return []byte(f.node(in.NodeId).inode.target), fuse.OK
 }
 
-func (viewFS) OpenDir(<-chan struct{}, *fuse.OpenIn, *fuse.OpenOut) fuse.Status { return fuse.OK }
+// OpenDir tells the kernel to succeed without asking. The kernel then also caches each directory's entries.
+func (viewFS) OpenDir(<-chan struct{}, *fuse.OpenIn, *fuse.OpenOut) fuse.Status { return fuse.ENOSYS }
 
 func (f viewFS) ReadDirPlus(_ <-chan struct{}, in *fuse.ReadIn, list *fuse.DirEntryList) fuse.Status {
 	dir := f.node(in.NodeId)
@@ -109,15 +115,24 @@ func (f viewFS) Read(_ <-chan struct{}, in *fuse.ReadIn, buffer []byte) (fuse.Re
 	return fuse.ReadResultData(data), fuse.OK
 }
 
+// ListXAttr costs a request for each file, because the kernel caches no list. ENOSYS ends those requests for the
+// whole mount, and readers take that as an empty list. So ENOSYS is the response once only empty lists remain.
+// In most volumes only the top directory has an attribute, the mark of fsGroup, and a walk lists that directory first.
 func (f viewFS) ListXAttr(_ <-chan struct{}, in *fuse.InHeader, buffer []byte) (uint32, fuse.Status) {
-	if !f.view.hasXattrs {
-		return 0, fuse.ENOSYS // the kernel stops asking
+	isTop := in.NodeId == fuse.FUSE_ROOT_ID
+	topIsDone := f.topListed.Load() || len(f.view.source.top.inode.xattrs) == 0
+	if !isTop && topIsDone && !f.view.xattrsBelowTop {
+		return 0, fuse.ENOSYS
 	}
 	var names strings.Builder
 	for _, x := range f.node(in.NodeId).inode.xattrs {
 		names.WriteString(x.name + "\x00")
 	}
-	return sized(buffer, names.String())
+	size, status := sized(buffer, names.String())
+	if isTop && status == fuse.OK {
+		f.topListed.Store(true)
+	}
+	return size, status
 }
 
 func (f viewFS) GetXAttr(_ <-chan struct{}, in *fuse.InHeader, name string, buffer []byte) (uint32, fuse.Status) {

@@ -50,6 +50,23 @@ func TestEveryKindOfAttributeComesBack(t *testing.T) {
 	})
 }
 
+// The view stops listing attributes once restic has listed those of the top directory. Each run of restic must get them.
+func TestAttributeOfOnlyTheTopDirectoryComesBack(t *testing.T) {
+	eachRestic(t, 64<<20, func(t *testing.T, n *node) {
+		must(t, os.MkdirAll(n.dir("data/dir"), 0o700), os.WriteFile(n.dir("data/dir/file"), []byte("rows"), 0o600))
+		must(t, unix.Setxattr(n.dir("data"), "trusted.note", []byte("kept"), 0))
+		v := n.volume("data")
+		for _, suffix := range []string{"-first", "-next"} {
+			_, copies := n.backup(suffix, v)
+			n.fill(copies...)
+			value := make([]byte, len("kept"))
+			if _, err := unix.Getxattr(n.dir("data"+suffix), "trusted.note", value); err != nil || string(value) != "kept" {
+				t.Errorf("the attribute of data%s = %q, %v", suffix, value, err)
+			}
+		}
+	})
+}
+
 // A security module labels each new file, and refuses to remove the label. On a kernel without one, the test
 // labels the files before restic writes them. The labels must stay.
 func TestRestoreLeavesTheLabelsOfTheNode(t *testing.T) {
