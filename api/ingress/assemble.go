@@ -54,7 +54,7 @@ func (b *builder) assemble(owners ownership) {
 		if wide {
 			l.shield(owners)
 		}
-		out := routetable.Listener{Port: port, TLS: hasTLS[port], Hosts: make([]routetable.Host, 0, len(l))}
+		out := routetable.Listener{Port: port, TLS: hasTLS[port], Hosts: make([]*routetable.Host, 0, len(l))}
 		out.Optional = port == PortHTTPS && !asked
 		for _, name := range slices.SortedFunc(maps.Keys(l), compareHosts) {
 			out.Hosts = append(out.Hosts, b.mergeSites(l, name, owners, wide, listeners[PortHTTPS][name].wantsTLS()))
@@ -132,8 +132,8 @@ func (l listener) reachesOthers(name hostName, trusted []string) bool {
 
 // mergeSites merges the sites of a name. wide is hasWideRules, and secure says whether the name asks for TLS
 // on the HTTPS port.
-func (b *builder) mergeSites(l listener, name hostName, owners ownership, wide, secure bool) routetable.Host {
-	out := routetable.Host{Name: strings.TrimSuffix(name.name, anyHost), SingleLabel: name.singleLabel}
+func (b *builder) mergeSites(l listener, name hostName, owners ownership, wide, secure bool) *routetable.Host {
+	out := &routetable.Host{Name: strings.TrimSuffix(name.name, anyHost), SingleLabel: name.singleLabel}
 	isolated := name.name == anyHost || len(l[name].sites) == 0
 	var rules []*rule
 	redirect := false

@@ -2,7 +2,6 @@ package ingress
 
 import (
 	"fmt"
-	"reflect"
 	"runtime"
 	"testing"
 
@@ -57,9 +56,10 @@ func (n *node) update() *routetable.Patch {
 	return patch
 }
 
-// Only the sorted lists are copied whole: the hosts of both listeners, and a few lists of pointers.
+// Only a few lists of pointers are copied whole.
 func TestANewRouteCopiesNoMapAndParsesNoRecord(t *testing.T) {
 	const few, many = 200, 2000
+	const budget = 64  // bytes for each other route
 	const changes = 64 // so that each map is merged once
 	bytesPerChange := func(routes int) int {
 		n := newNode(t, routes)
@@ -75,7 +75,6 @@ func TestANewRouteCopiesNoMapAndParsesNoRecord(t *testing.T) {
 		return int(n.allocated) / changes
 	}
 	growth := (bytesPerChange(many) - bytesPerChange(few)) / (many - few)
-	budget := 2*int(reflect.TypeFor[routetable.Host]().Size()) + 80
 	t.Logf("a new route allocates %d bytes for each other route", growth)
 	if growth > budget {
 		t.Errorf("the budget is %d bytes", budget)
@@ -105,6 +104,7 @@ func TestAPatchHasOnlyTheHostsThatDiffer(t *testing.T) {
 	expectHosts("an edit", 1)
 }
 
+//gate:norace because the detector makes sync.Pool drop items at random
 func TestAnHTTPRouteWithoutSessionsIsParsedOnce(t *testing.T) {
 	text := []byte(`{"spec": {"hostnames": ["a.test"], "rules": [{"backendRefs": [{"name": "web", "port": 80}]}]}}`)
 	allocations := func(unmarshal func([]byte, any) error) float64 {

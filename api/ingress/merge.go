@@ -27,7 +27,7 @@ type merger struct {
 }
 
 type mergedListener struct {
-	hosts []routetable.Host
+	hosts []*routetable.Host
 	// open counts the parts that have the port, and required those of them for which it is not optional.
 	open, required int
 }
@@ -54,7 +54,7 @@ func (m *merger) replace(old, fresh []*part) {
 	m.routes = replaceSorted(m.routes, collect(old, routesOf), collect(fresh, routesOf),
 		func(a, b *RouteReport) int { return compareAge(a.Object, b.Object) })
 	for i := range m.listeners {
-		hostsOf := func(p *part) []routetable.Host { return p.out.Table.Listeners[i].Hosts }
+		hostsOf := func(p *part) []*routetable.Host { return p.out.Table.Listeners[i].Hosts }
 		removed, added := changedHosts(collect(old, hostsOf), collect(fresh, hostsOf))
 		m.listeners[i].hosts = replaceSorted(m.listeners[i].hosts, removed, added, compareTableHosts)
 	}
@@ -67,27 +67,24 @@ func collect[T any](parts []*part, itemsOf func(*part) []T) (items []T) {
 	return items
 }
 
-// changedHosts leaves out the hosts that both lists have with equal content. Those keep the memory of their
-// rules in the table, so routetable.Diff leaves them out too.
-func changedHosts(old, fresh []routetable.Host) (removed, added []routetable.Host) {
+// changedHosts leaves out the hosts that both lists have with equal content. Those keep their address
+// in the table, so routetable.Diff leaves them out too.
+func changedHosts(old, fresh []*routetable.Host) (removed, added []*routetable.Host) {
 	unmatched := make(map[routetable.HostKey]*routetable.Host, len(old))
-	for i := range old {
-		unmatched[old[i].Key()] = &old[i]
+	for _, h := range old {
+		unmatched[h.Key()] = h
 	}
-	for i := range fresh {
-		if h := &fresh[i]; reflect.DeepEqual(unmatched[h.Key()], h) {
+	for _, h := range fresh {
+		if reflect.DeepEqual(unmatched[h.Key()], h) {
 			delete(unmatched, h.Key())
 		} else {
-			added = append(added, *h)
+			added = append(added, h)
 		}
 	}
-	for _, h := range unmatched {
-		removed = append(removed, *h)
-	}
-	return removed, added
+	return slices.Collect(maps.Values(unmatched)), added
 }
 
-func compareTableHosts(a, b routetable.Host) int {
+func compareTableHosts(a, b *routetable.Host) int {
 	return compareHosts(hostName{cmp.Or(a.Name, anyHost), a.SingleLabel}, hostName{cmp.Or(b.Name, anyHost), b.SingleLabel})
 }
 

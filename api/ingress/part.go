@@ -164,6 +164,6 @@ func (p *part) subtract(shared *part) {
 	out.HTTPRoutes = slices.DeleteFunc(out.HTTPRoutes, func(r *RouteReport) bool { return !objects[r.Object] })
 	for i := range out.Table.Listeners {
 		l := &out.Table.Listeners[i]
-		l.Hosts = slices.DeleteFunc(l.Hosts, func(h routetable.Host) bool { return !hosts[cmp.Or(h.Name, anyHost)] })
+		l.Hosts = slices.DeleteFunc(l.Hosts, func(h *routetable.Host) bool { return !hosts[cmp.Or(h.Name, anyHost)] })
 	}
 }

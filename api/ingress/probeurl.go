@@ -85,7 +85,7 @@ func (l *siteLister) routerOf(s *site) *routetable.Router {
 	for _, r := range slices.SortedStableFunc(slices.Values(s.rules), func(a, b rule) int { return compareRules(&a, &b) }) {
 		host.Rules = append(host.Rules, r.Rule)
 	}
-	return routetable.NewRouter(&routetable.Listener{Hosts: []routetable.Host{host}}, l.compile)
+	return routetable.NewRouter(&routetable.Listener{Hosts: []*routetable.Host{&host}}, l.compile)
 }
 
 // frontOf leaves out the guards.

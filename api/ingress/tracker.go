@@ -23,7 +23,7 @@ import (
 // builder.entangled has the exceptions, such as the limits, which connect routes with any names. While one of
 // them may apply, all routes are in the shared scope.
 //
-// Consecutive results share their maps (cowmap) and unchanged hosts. Only the sorted lists are copied whole.
+// Consecutive results share their maps (cowmap) and unchanged hosts. Only sorted lists of pointers are copied whole.
 //
 // The zero value is ready for use. It is not safe for concurrent use.
 type Tracker struct {

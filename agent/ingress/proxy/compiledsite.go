@@ -20,9 +20,9 @@ type compiledSite struct {
 	dependencies []dependency
 }
 
-// hostSource is a host of a table. It is a copy, so that it keeps no table in memory.
+// hostSource is a host of a table.
 type hostSource struct {
-	routetable.Host
+	*routetable.Host
 	listener netip.AddrPort
 	tls      bool
 }
@@ -70,7 +70,7 @@ func (h hostSource) labelOrder() int {
 
 func (c siteCompiler) compileHost(source hostSource) *compiledHost {
 	h := &compiledHost{hostSource: source, rules: make(map[*routetable.Rule]*rule, len(source.Rules))}
-	h.matcher = routetable.NewHostMatcher(&h.Host, c.regexpFor)
+	h.matcher = routetable.NewHostMatcher(h.Host, c.regexpFor)
 	if to := h.Passthrough; to != nil && h.tls {
 		key := routetable.RuleKey{Route: to.Route, Host: h.Name}
 		h.passthrough = &passthrough{to, c.countersFor(to.Route), c.site.trafficFor(key, []*backend{c.backendOf(to.Backend)}, c.previous)}

@@ -5,7 +5,6 @@ import (
 	"maps"
 	"math/rand/v2"
 	"net/netip"
-	"reflect"
 	"runtime"
 	"slices"
 	"testing"
@@ -13,9 +12,9 @@ import (
 	"github.com/shepherd-project/shepherd/api/ingress/routetable"
 )
 
-func randomHost(random *rand.Rand, name string) routetable.Host {
+func randomHost(random *rand.Rand, name string) *routetable.Host {
 	pick := func(prefix string) string { return fmt.Sprint(prefix, random.IntN(4)) }
-	h := routetable.Host{Name: name, Certificates: []string{pick("certificate")}}
+	h := &routetable.Host{Name: name, Certificates: []string{pick("certificate")}}
 	if random.IntN(8) == 0 {
 		h.Passthrough = &routetable.Passthrough{Route: pick("route"), Backend: pick("backend")}
 	}
@@ -49,7 +48,7 @@ func changedTable(random *rand.Rand, old *routetable.Table, certificates []route
 	default:
 		h := randomHost(random, []string{"", "a.test", "b.test", "*.test", "*.test"}[random.IntN(5)])
 		h.SingleLabel = h.Name == "*.test" && random.IntN(2) == 0
-		l.Hosts = slices.DeleteFunc(slices.Clone(l.Hosts), func(other routetable.Host) bool { return other.Key() == h.Key() })
+		l.Hosts = slices.DeleteFunc(slices.Clone(l.Hosts), func(other *routetable.Host) bool { return other.Key() == h.Key() })
 		if step > 11 {
 			l.Hosts = slices.Insert(l.Hosts, random.IntN(len(l.Hosts)+1), h)
 		}
@@ -101,9 +100,10 @@ func TestCompiledChangesEqualACompilationFromNothing(t *testing.T) {
 	}
 }
 
-// Only the listener's sorted hosts are copied whole.
+// Only the listener's list of pointers is copied whole.
 func TestANewSiteCopiesNoMap(t *testing.T) {
 	const few, many = 200, 2000
+	const budget = 24  // bytes for each other site
 	const changes = 64 // so that each map is merged once
 	bytesPerChange := func(sites int) int {
 		c, table := newCompiler(), &routetable.Table{Listeners: []routetable.Listener{{Port: 80}}}
@@ -113,7 +113,8 @@ func TestANewSiteCopiesNoMap(t *testing.T) {
 			patch.Backends.Set = map[string]routetable.Backend{}
 			for i := range count {
 				name := fmt.Sprintf("%04d.test", run.Count+i)
-				run.New = append(run.New, routetable.Host{Name: name, Rules: []routetable.Rule{{Targets: []routetable.Target{{Backend: name}}}}})
+				rule := routetable.Rule{Targets: []routetable.Target{{Backend: name}}}
+				run.New = append(run.New, &routetable.Host{Name: name, Rules: []routetable.Rule{rule}})
 				patch.Backends.Set[name] = routetable.Backend{}
 			}
 			patch.Hosts = [][]routetable.HostRun{{run}}
@@ -131,7 +132,6 @@ func TestANewSiteCopiesNoMap(t *testing.T) {
 		return int(after.TotalAlloc-before.TotalAlloc) / changes
 	}
 	growth := (bytesPerChange(many) - bytesPerChange(few)) / (many - few)
-	budget := int(reflect.TypeFor[routetable.Host]().Size()) + 24
 	t.Logf("a new site allocates %d bytes for each other site", growth)
 	if growth > budget {
 		t.Errorf("the budget is %d bytes", budget)
@@ -143,14 +143,14 @@ func TestOneChangedHostIsCompiledAlone(t *testing.T) {
 		table := routetable.Table{Listeners: []routetable.Listener{{Port: 80}}}
 		table.Backends.Set("web", routetable.Backend{})
 		for i := range hosts {
-			host := routetable.Host{Name: fmt.Sprintf("%04d.test", i), Rules: []routetable.Rule{toWeb}}
+			host := &routetable.Host{Name: fmt.Sprintf("%04d.test", i), Rules: []routetable.Rule{toWeb}}
 			table.Listeners[0].Hosts = append(table.Listeners[0].Hosts, host)
 		}
 		c := newCompiler()
 		c.compile(new(table))
 		return testing.AllocsPerRun(10, func() {
 			table.Listeners = []routetable.Listener{{Port: 80, Hosts: slices.Clone(table.Listeners[0].Hosts)}}
-			table.Listeners[0].Hosts[hosts/2].Rules = []routetable.Rule{toWeb}
+			table.Listeners[0].Hosts[hosts/2] = new(*table.Listeners[0].Hosts[hosts/2])
 			c.compile(new(table))
 		})
 	}

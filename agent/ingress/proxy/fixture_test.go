@@ -37,7 +37,7 @@ func newFixture(t *testing.T, endpoints ...netip.AddrPort) *fixture {
 	l := must(net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)}))
 	f := &fixture{t: t, server: newServer(1000, newAccessLog(filepath.Join(t.TempDir(), LogFile))), address: l.Addr().String(), client: clientFrom(t, "127.0.0.1")}
 	f.table = routetable.Table{Version: routetable.Version, Listeners: []routetable.Listener{{
-		Port: addressOf(l.Addr()).Port(), Hosts: []routetable.Host{{Rules: []routetable.Rule{toWeb}}},
+		Port: addressOf(l.Addr()).Port(), Hosts: []*routetable.Host{{Rules: []routetable.Rule{toWeb}}},
 	}}}
 	f.table.Backends.Set("web", routetable.Backend{Endpoints: ready(endpoints...)})
 	must(f.server.apply(f.copyOfTable(), []*net.TCPListener{l}))
@@ -69,7 +69,7 @@ func (f *fixture) apply() (warnings []string) {
 }
 
 func (f *fixture) setRules(rules ...routetable.Rule) (warnings []string) {
-	f.table.Listeners[0].Hosts = []routetable.Host{{Rules: rules}}
+	f.table.Listeners[0].Hosts = []*routetable.Host{{Rules: rules}}
 	return f.apply()
 }
 

@@ -28,7 +28,7 @@ func TestHostsAndMatches(t *testing.T) {
 	f := newFixture(t)
 	always := func(body string) []routetable.Rule { return []routetable.Rule{fixed(body, routetable.Match{})} }
 	f.table.Challenges = []routetable.Challenge{{Host: "a.one.test", Token: "token", Response: "proof"}}
-	f.table.Listeners[0].Hosts = []routetable.Host{
+	f.table.Listeners[0].Hosts = []*routetable.Host{
 		{Rules: always("any")}, {Name: "*.one.test", SingleLabel: true, Rules: always("one")}, {Name: "*.many.test", Rules: always("many")},
 		{Name: "*.b.many.test", Rules: always("longer")}, {Name: "open.many.test", Fallthrough: true},
 		{Name: "shop.test", Rules: []routetable.Rule{
@@ -144,7 +144,10 @@ const get = "GET / HTTP/1.1\r\nHost: shop.test\r\n\r\n"
 func TestTLS(t *testing.T) {
 	f := newFixture(t, serve(t, says("web")))
 	f.table.Listeners[0].TLS = true
-	f.table.Listeners[0].Hosts = []routetable.Host{{Name: "*.test", Certificates: []string{"c"}}, {Name: "shop.test", Rules: []routetable.Rule{toWeb}}}
+	f.table.Listeners[0].Hosts = []*routetable.Host{
+		{Name: "*.test", Certificates: []string{"c"}},
+		{Name: "shop.test", Rules: []routetable.Rule{toWeb}},
+	}
 	fetch := func(name string) string {
 		transport := &http.Transport{ForceAttemptHTTP2: true, TLSClientConfig: &tls.Config{ServerName: name, InsecureSkipVerify: true}}
 		defer transport.CloseIdleConnections()
@@ -174,7 +177,10 @@ func TestFallthroughKeepsTheRedirectToHTTPS(t *testing.T) {
 	f := newFixture(t, serve(t, says("web")))
 	solver := toWeb
 	solver.Match.Path = challengePath + "token"
-	f.table.Listeners[0].Hosts = []routetable.Host{{Name: "shop.test", Fallthrough: true, RedirectFallthrough: true}, {Rules: []routetable.Rule{solver, toWeb}}}
+	f.table.Listeners[0].Hosts = []*routetable.Host{
+		{Name: "shop.test", Fallthrough: true, RedirectFallthrough: true},
+		{Rules: []routetable.Rule{solver, toWeb}},
+	}
 	f.table.TrustedProxies = []netip.Prefix{netip.MustParsePrefix("127.0.0.1/32")}
 	f.apply()
 	want(t, f.send("GET", "/", nil, "Host", "shop.test"), "308")

@@ -28,7 +28,7 @@ func restrict(frozen, wanted *routetable.Table, limit int64) *routetable.Table {
 	}
 	budget := max(0, remaining(reflect.ValueOf(frozen), limit))
 	// The hosts that are served get the space first.
-	for _, step := range []func(*routetable.Listener, []routetable.Host, int64) int64{restrictKnownHosts, restrictNewHosts} {
+	for _, step := range []func(*routetable.Listener, []*routetable.Host, int64) int64{restrictKnownHosts, restrictNewHosts} {
 		for _, w := range wanted.Listeners {
 			at := slices.IndexFunc(out.Listeners, func(l routetable.Listener) bool { return l.Address == w.Address && l.Port == w.Port })
 			if at >= 0 {
@@ -44,18 +44,18 @@ type hostKey struct {
 	singleLabel bool
 }
 
-func keyOf(h routetable.Host) hostKey { return hostKey{h.Name, h.SingleLabel} }
+func keyOf(h *routetable.Host) hostKey { return hostKey{h.Name, h.SingleLabel} }
 
-func indexHosts(hosts []routetable.Host) map[hostKey]*routetable.Host {
+func indexHosts(hosts []*routetable.Host) map[hostKey]*routetable.Host {
 	index := make(map[hostKey]*routetable.Host, len(hosts))
-	for i := range hosts {
-		index[keyOf(hosts[i])] = &hosts[i]
+	for _, h := range hosts {
+		index[keyOf(h)] = h
 	}
 	return index
 }
 
 // restrictKnownHosts changes those that the listener has, and returns the rest of the budget.
-func restrictKnownHosts(l *routetable.Listener, wanted []routetable.Host, budget int64) int64 {
+func restrictKnownHosts(l *routetable.Listener, wanted []*routetable.Host, budget int64) int64 {
 	index := indexHosts(wanted)
 	l.Hosts = slices.Clone(l.Hosts)
 	for i, old := range l.Hosts {
@@ -63,7 +63,7 @@ func restrictKnownHosts(l *routetable.Listener, wanted []routetable.Host, budget
 		if w == nil {
 			continue
 		}
-		h := restrictHost(old, w)
+		h := restrictHost(*old, w)
 		if growth := sizeOf(h) - sizeOf(old); growth <= budget {
 			budget -= growth
 		} else {
@@ -76,11 +76,10 @@ func restrictKnownHosts(l *routetable.Listener, wanted []routetable.Host, budget
 
 // restrictNewHosts adds those whose requests a wildcard or the catch-all may get, as far as they fit. It
 // closes no wildcard for the others, since that may be another namespace's.
-func restrictNewHosts(l *routetable.Listener, wanted []routetable.Host, budget int64) int64 {
+func restrictNewHosts(l *routetable.Listener, wanted []*routetable.Host, budget int64) int64 {
 	known := indexHosts(l.Hosts)
-	for i := range wanted {
-		w := &wanted[i]
-		if known[keyOf(*w)] != nil {
+	for _, w := range wanted {
+		if known[keyOf(w)] != nil {
 			continue
 		}
 		h := restrictHost(routetable.Host{Name: w.Name, SingleLabel: w.SingleLabel, Fallthrough: true}, w)
@@ -92,13 +91,13 @@ func restrictNewHosts(l *routetable.Listener, wanted []routetable.Host, budget i
 }
 
 // sizeOf returns what a host adds to a table, or more than any table may have.
-func sizeOf(h routetable.Host) int64 {
-	return maxTableBytes - remaining(reflect.ValueOf([]routetable.Host{h}), maxTableBytes)
+func sizeOf(h *routetable.Host) int64 {
+	return maxTableBytes - remaining(reflect.ValueOf([]*routetable.Host{h}), maxTableBytes)
 }
 
 // restrictHost merges the wanted refusals into a host's rules, and redirects the routes that now ask for
 // it. A rule stays ahead of a refusal only if it is so in wanted too.
-func restrictHost(h routetable.Host, wanted *routetable.Host) routetable.Host {
+func restrictHost(h routetable.Host, wanted *routetable.Host) *routetable.Host {
 	var rules []routetable.Rule
 	rest := h.Rules
 	redirects := map[string]*routetable.Redirect{} // by route
@@ -124,7 +123,7 @@ func restrictHost(h routetable.Host, wanted *routetable.Host) routetable.Host {
 		h.Passthrough = nil
 	}
 	h.Rules, h.RedirectFallthrough = rules, h.RedirectFallthrough || wanted.RedirectFallthrough
-	return h
+	return &h
 }
 
 // hasSameProtection reports whether a protected rule may stay as it is.

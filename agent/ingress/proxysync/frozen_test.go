@@ -12,7 +12,7 @@ import (
 
 func TestAFrozenTableGetsNewRestrictions(t *testing.T) {
 	type rules = []routetable.Rule
-	type hosts = []routetable.Host
+	type hosts = []*routetable.Host
 	web := routetable.Rule{Route: "web", Targets: []routetable.Target{{Backend: "web", Weight: 1}}}
 	other := routetable.Rule{Route: "other", Targets: []routetable.Target{{Backend: "other", Weight: 1}}}
 	refused := routetable.Rule{Match: routetable.Match{Path: "/admin"}, Response: &routetable.Response{Status: 503}}
@@ -44,7 +44,7 @@ func TestAFrozenTableGetsNewRestrictions(t *testing.T) {
 		{"a refusal that does not fit", hosts{{Rules: rules{huge, web}}}, hosts{{}}},
 		{"its removal", frozen, hosts{{Rules: rules{web}}}},
 	} {
-		got, err := s.admit(table(append(step.wanted, routetable.Host{Name: "huge", Rules: rules{huge}})))
+		got, err := s.admit(table(append(step.wanted, &routetable.Host{Name: "huge", Rules: rules{huge}})))
 		if !errors.Is(err, errTooLarge) {
 			t.Fatalf("%s: error = %v, want a table that is too large", step.name, err)
 		}

@@ -56,7 +56,7 @@ func newNode(t testing.TB) *node {
 func (n *node) table(rule routetable.Rule) *routetable.Table {
 	rule.Route = "Ingress/default/web"
 	return &routetable.Table{Version: routetable.Version, Listeners: []routetable.Listener{{
-		Address: n.address.Addr(), Port: n.address.Port(), Hosts: []routetable.Host{{Rules: []routetable.Rule{rule}}},
+		Address: n.address.Addr(), Port: n.address.Port(), Hosts: []*routetable.Host{{Rules: []routetable.Rule{rule}}},
 	}}}
 }
 

@@ -16,7 +16,7 @@ import (
 func withHost(table *routetable.Table, name string) *routetable.Table {
 	next := new(*table)
 	next.Listeners = slices.Clone(table.Listeners)
-	next.Listeners[0].Hosts = append(slices.Clone(table.Listeners[0].Hosts), routetable.Host{Name: name})
+	next.Listeners[0].Hosts = append(slices.Clone(table.Listeners[0].Hosts), &routetable.Host{Name: name})
 	return next
 }
 

@@ -2,7 +2,6 @@ package routetable
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"iter"
 	"maps"
@@ -25,9 +24,9 @@ type Patch struct {
 
 // A HostRun is a range of the hosts of the earlier listener at the same index, and then new ones.
 type HostRun struct {
-	From  int    `json:"from,omitempty"`
-	Count int    `json:"count,omitempty"`
-	New   []Host `json:"new,omitempty"`
+	From  int     `json:"from,omitempty"`
+	Count int     `json:"count,omitempty"`
+	New   []*Host `json:"new,omitempty"`
 }
 
 // A MapPatch is the delta of a map.
@@ -37,7 +36,7 @@ type MapPatch[V any] struct {
 }
 
 // Diff returns the patch from one table to another. It does not compare rules: a host counts as unchanged
-// only if both tables share the memory of its rules.
+// only if both tables point to it.
 func Diff(old, now *Table) *Patch {
 	p := &Patch{Rest: *now}
 	p.Rest.Certificates = cowmap.Map[string, Certificate]{}
@@ -64,7 +63,7 @@ func (b Backend) Equal(other Backend) bool {
 	return b.Protocol == other.Protocol && slices.Equal(b.Endpoints, other.Endpoints)
 }
 
-func (t *Table) hostsAt(listener int) []Host {
+func (t *Table) hostsAt(listener int) []*Host {
 	if listener >= len(t.Listeners) {
 		return nil
 	}
@@ -72,29 +71,28 @@ func (t *Table) hostsAt(listener int) []Host {
 }
 
 // diffHosts merges two lists that are sorted by name. Another order only makes the patch larger.
-func diffHosts(old, now []Host) (runs []HostRun) {
+func diffHosts(old, now []*Host) (runs []HostRun) {
 	if len(now) > 0 && sameMemory(old, now) {
 		return []HostRun{{Count: len(now)}}
 	}
 	at := 0
-	for i := range now {
-		h := &now[i]
-		for at < len(old) && cmp.Less(old[at].Name, h.Name) {
+	for _, h := range now {
+		for at < len(old) && old[at] != h && old[at].Name < h.Name {
 			at++
 		}
-		unchanged := at < len(old) && old[at].isSame(h)
+		unchanged := at < len(old) && old[at] == h
 		last := len(runs) - 1
 		switch {
 		case !unchanged && last < 0:
-			runs = append(runs, HostRun{New: []Host{*h}})
+			runs = append(runs, HostRun{New: []*Host{h}})
 		case !unchanged:
-			runs[last].New = append(runs[last].New, *h)
+			runs[last].New = append(runs[last].New, h)
 		case last >= 0 && runs[last].New == nil && runs[last].From+runs[last].Count == at:
 			runs[last].Count++
 		default:
 			runs = append(runs, HostRun{From: at, Count: 1})
 		}
-		if at < len(old) && old[at].Name == h.Name {
+		if unchanged || (at < len(old) && old[at].Name == h.Name) {
 			at++
 		}
 	}
@@ -103,17 +101,7 @@ func diffHosts(old, now []Host) (runs []HostRun) {
 
 func sameMemory[T any](a, b []T) bool { return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0]) }
 
-func (h *Host) isSame(other *Host) bool {
-	if h.Name != other.Name || h.SingleLabel != other.SingleLabel || h.Passthrough != other.Passthrough {
-		return false
-	}
-	if h.Fallthrough != other.Fallthrough || h.RedirectFallthrough != other.RedirectFallthrough || h.Placeholder != other.Placeholder {
-		return false
-	}
-	return sameMemory(h.Rules, other.Rules) && slices.Equal(h.Certificates, other.Certificates)
-}
-
-// SameRoutes reports whether two tables have equal listeners and passwords. It reads no rules that they share.
+// SameRoutes reports whether two tables have equal listeners and passwords. It reads no hosts that they share.
 func SameRoutes(a, b *Table) bool {
 	return slices.EqualFunc(a.Listeners, b.Listeners, sameListener) && cowmap.Equal(a.Passwords, b.Passwords, maps.Equal)
 }
@@ -122,15 +110,7 @@ func sameListener(a, b Listener) bool {
 	if a.Address != b.Address || a.Port != b.Port || a.TLS != b.TLS || a.Optional != b.Optional {
 		return false
 	}
-	if len(a.Hosts) != len(b.Hosts) || sameMemory(a.Hosts, b.Hosts) {
-		return len(a.Hosts) == len(b.Hosts)
-	}
-	for i := range a.Hosts {
-		if x, y := &a.Hosts[i], &b.Hosts[i]; !x.isSame(y) && !reflect.DeepEqual(x, y) {
-			return false
-		}
-	}
-	return true
+	return slices.EqualFunc(a.Hosts, b.Hosts, func(x, y *Host) bool { return x == y || reflect.DeepEqual(x, y) })
 }
 
 // DroppedHosts yields the hosts of an earlier listener that a patch from Diff does not keep.
@@ -139,7 +119,7 @@ func (p *Patch) DroppedHosts(old *Table, listener int) iter.Seq[*Host] {
 		hosts, at := old.hostsAt(listener), 0
 		for _, run := range append(slices.Clip(p.Hosts[listener]), HostRun{From: len(hosts)}) {
 			for ; at < run.From; at++ {
-				if !yield(&hosts[at]) {
+				if !yield(hosts[at]) {
 					return
 				}
 			}
@@ -174,7 +154,7 @@ func (p *Patch) Apply(old *Table) (*Table, error) {
 	t.Listeners = slices.Clone(t.Listeners)
 	for i, runs := range p.Hosts {
 		known := old.hostsAt(i)
-		var pieces [][]Host
+		var pieces [][]*Host
 		for _, run := range runs {
 			if run.From < 0 || run.Count < 0 || run.Count > len(known)-run.From {
 				return nil, errOtherTable

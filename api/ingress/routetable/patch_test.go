@@ -32,7 +32,7 @@ func changeMap[V any](r *rand.Rand, old cowmap.Map[string, V], value V) cowmap.M
 	return now
 }
 
-// changeHost changes any one field, so a new field of Host must be added here and in isSame.
+// changeHost changes any one field.
 func changeHost(t *testing.T, r *rand.Rand, h *Host) {
 	text := fmt.Sprint(r.IntN(30))
 	value := reflect.ValueOf(h).Elem()
@@ -65,11 +65,13 @@ func changeTable(t *testing.T, r *rand.Rand, old *Table) *Table {
 		now.Listeners = now.Listeners[1:]
 	}
 	for i := range now.Listeners {
-		hosts := slices.DeleteFunc(slices.Clone(now.Listeners[i].Hosts), func(Host) bool { return r.IntN(20) == 0 })
-		hosts = append(hosts, Host{Name: fmt.Sprint(r.IntN(30))})
-		changeHost(t, r, &hosts[r.IntN(len(hosts))])
+		hosts := slices.DeleteFunc(slices.Clone(now.Listeners[i].Hosts), func(*Host) bool { return r.IntN(20) == 0 })
+		hosts = append(hosts, &Host{Name: fmt.Sprint(r.IntN(30))})
+		at := r.IntN(len(hosts))
+		hosts[at] = new(*hosts[at])
+		changeHost(t, r, hosts[at])
 		if r.IntN(10) > 0 {
-			slices.SortStableFunc(hosts, func(a, b Host) int { return strings.Compare(a.Name, b.Name) })
+			slices.SortStableFunc(hosts, func(a, b *Host) int { return strings.Compare(a.Name, b.Name) })
 		}
 		now.Listeners[i].Hosts = hosts
 	}
@@ -119,12 +121,12 @@ func TestTheMapsOfATableAreJSONObjects(t *testing.T) {
 }
 
 func TestAPatchHasOnlyTheChange(t *testing.T) {
-	var hosts []Host
+	var hosts []*Host
 	for n := range 1000 {
-		hosts = append(hosts, Host{Name: fmt.Sprintf("%04d", n), Rules: []Rule{{}}})
+		hosts = append(hosts, &Host{Name: fmt.Sprintf("%04d", n), Rules: []Rule{{}}})
 	}
 	old := &Table{Listeners: []Listener{{Hosts: hosts}}}
-	hosts = slices.Concat(hosts[1:500], []Host{{Name: "0500"}, {Name: "0500a"}}, hosts[501:])
+	hosts = slices.Concat(hosts[1:500], []*Host{{Name: "0500"}, {Name: "0500a"}}, hosts[501:])
 	patch := Diff(old, &Table{Listeners: []Listener{{Hosts: hosts}}})
 	if text := encode(t, patch); len(text) > 200 {
 		t.Errorf("the patch is %.1000s", text)

@@ -83,8 +83,8 @@ func (h *HostMatcher) Err(rule *Rule) error { return h.invalid[rule] }
 // NewRouter prepares all hosts of a listener. compile is as for NewHostMatcher.
 func NewRouter(l *Listener, compile func(string) (*regexp.Regexp, error)) *Router {
 	hosts := make(map[HostKey]*HostMatcher, len(l.Hosts))
-	for i := range l.Hosts {
-		hosts[l.Hosts[i].Key()] = NewHostMatcher(&l.Hosts[i], compile)
+	for _, h := range l.Hosts {
+		hosts[h.Key()] = NewHostMatcher(h, compile)
 	}
 	return RouterOver(func(key HostKey) *HostMatcher { return hosts[key] })
 }

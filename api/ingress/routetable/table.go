@@ -65,8 +65,9 @@ type Listener struct {
 	Port    uint16     `json:"port"`
 	TLS     bool       `json:"tls,omitempty"`
 	// Optional says that no object has asked for the port. It is left to any other program that has it.
-	Optional bool   `json:"optional,omitempty"`
-	Hosts    []Host `json:"hosts,omitempty"`
+	Optional bool `json:"optional,omitempty"`
+	// Hosts are shared by consecutive tables. Diff compares only their addresses.
+	Hosts []*Host `json:"hosts,omitempty"`
 }
 
 // A Host is a virtual host.
