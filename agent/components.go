@@ -139,16 +139,17 @@ func (c *components) wirePods() {
 	c.podStatus = podstatus.New(podstatus.Config{Client: c.client, Latest: c.pods.Find, OnUpdate: c.pods.Updated, Starts: c.podStarts, Logger: c.logger})
 	wakeMover, wakeTasks, wakeOwner := make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
 	c.localVolumes = localvolume.New(localvolume.Config{
-		NodeName: cfg.NodeName, Client: c.client, Volumes: c.volumes, RunReflector: c.nodes.RunReflector, Logger: c.logger,
+		NodeName: cfg.NodeName, Client: c.client, Volumes: c.volumes.Local(), RunReflector: c.nodes.RunReflector, Logger: c.logger,
 		Changed: []chan<- struct{}{wakeMover, wakeTasks, wakeOwner},
 	})
 	c.volumeTasks = volumetask.New(volumetask.Config{
-		LocalDir: cfg.localVolumeDir(), Transport: c.transport, Relay: c.pool.NewRelayTransport(), Known: c.localVolumes, Volumes: c.volumes, Replicas: c.replicas,
-		Runtime: c.runtime, Pods: c.pods, Freezer: cfg.freezer(c.scope), Disks: &c.disks, KnownChanged: wakeTasks, Logger: c.logger,
+		LocalDir: cfg.localVolumeDir(), Transport: c.transport, Relay: c.pool.NewRelayTransport(), Known: c.localVolumes,
+		Volumes: c.volumes.Local(), Replicas: c.replicas, Runtime: c.runtime, Pods: c.pods, Freezer: cfg.freezer(c.scope),
+		Disks: &c.disks, KnownChanged: wakeTasks, Logger: c.logger,
 	})
 	c.volumeMover = volumemover.New(volumemover.Config{
 		NodeName: cfg.NodeName, LocalDir: cfg.localVolumeDir(), Known: c.localVolumes, Changed: wakeMover,
-		Volumes: c.volumes, Report: c.client.Objects().ReportMove, Barrier: c.volumeTasks.Barrier,
+		Volumes: c.volumes.Local(), Report: c.client.Objects().ReportMove, Barrier: c.volumeTasks.Barrier,
 		Addresses: c.nodes.IPsOf, Port: peerconn.Port, SetPeers: c.network.SetMovePeers, Logger: c.logger,
 		Puller: c.puller, Disks: &c.disks,
 	})
@@ -200,7 +201,7 @@ func (c *components) wireNode(clones *nodestatus.CloneDetector, stop context.Can
 		DataDir: cfg.DataDir, ImageDir: cfg.imageStore().Dir, LocalDir: cfg.localVolumeDir(),
 		OnOtherDisk: c.diskOwner.OnOtherDisk, Kept: c.diskOwner.Kept, Replicated: c.replicas.All,
 		ReplicaDir: cfg.replicaDir(), LogDirs: []string{runtime.LogsDir(cfg.DataDir), cfg.deletedPodsDir()},
-		Mounted: c.podSync.ClaimSpace, LocalVolumes: c.localVolumes.All, LocalPath: c.volumes.LocalPath, Logger: c.logger,
+		Mounted: c.podSync.ClaimSpace, LocalVolumes: c.localVolumes.All, LocalPath: c.volumes.Local().Path, Logger: c.logger,
 	})
 	c.metrics = metrics.New(metrics.Config{
 		DiskUsage: c.diskUsage.Current, Capacity: c.machine.Capacity,

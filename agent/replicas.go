@@ -41,7 +41,7 @@ func (a *Agent) openReplicas() (err error) {
 		if err != nil {
 			return "", err
 		}
-		return a.volumes.FindUnused(ctx, source)
+		return a.volumes.Local().FindUnused(ctx, source)
 	}
 	rc.IsReady = func(ctx context.Context, name string) (bool, error) {
 		node, err := a.client.Nodes().Get(ctx, name, metav1.GetOptions{})

@@ -80,7 +80,7 @@ func (a *Agent) finishShutdown() error {
 	defer cancel()
 	err := stopPodsAndCopies(ctx, a.runtime, a.replicas, *deadline)
 	if err == nil {
-		err = a.volumes.SealLocal() // the disk may be copied before the next boot
+		err = a.volumes.Local().Seal() // the disk may be copied before the next boot
 	}
 	return errors.Join(err, a.dns.Stop(ctx), proxysync.Stop(ctx, a.cfg.proxy()))
 }

@@ -197,7 +197,7 @@ func (a *agent) startPods(g *loop.Group, store *podsource.Store) error {
 	status := podstatus.New(podstatus.Config{Client: c, Latest: registry.Find, OnUpdate: registry.Updated, Starts: podstatus.NewStartHistogram(), Logger: a.Logger})
 	a.selfTest = selftest.New(selftest.Config{Problems: a.problems, OnRecovery: registry.WakeAll, Logger: a.Logger})
 	a.local = localvolume.New(localvolume.Config{
-		NodeName: a.NodeName, Client: c, Volumes: a.volumes, RunReflector: a.nodes.RunReflector,
+		NodeName: a.NodeName, Client: c, Volumes: a.volumes.Local(), RunReflector: a.nodes.RunReflector,
 		Changed: []chan<- struct{}{a.volumesChanged}, Logger: a.Logger,
 	})
 	a.podSync = podsync.New(podsync.Config{

@@ -179,7 +179,7 @@ func (m *Machine) ShutDown() error {
 	podsStopped := make(chan struct{})
 	close(podsStopped)
 	err := a.replicas.ShutDown(ctx, deadline, podsStopped)
-	return errors.Join(err, a.volumes.SealLocal(), m.PowerOff())
+	return errors.Join(err, a.volumes.Local().Seal(), m.PowerOff())
 }
 
 // PowerOff ends everything at once. The caller cuts the network first, or the agent could still send.

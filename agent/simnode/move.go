@@ -54,7 +54,7 @@ func (a *agent) send(ctx context.Context, v *corev1.PersistentVolume, m *volumem
 		r.Step = volumemove.CaughtUp
 	default:
 		r.Step = volumemove.Marked
-		_, err := a.volumes.MarkMoved(ctx, v, m.Volumes[0].Target)
+		_, err := a.volumes.Local().MarkMoved(ctx, v, m.Volumes[0].Target)
 		return err
 	}
 	return nil
@@ -72,10 +72,10 @@ func (a *agent) receive(_ context.Context, v *corev1.PersistentVolume, m *volume
 		return nil
 	}
 	r.Step = volumemove.Verified
-	if verified, err := a.volumes.IsVerified(v); verified || err != nil {
+	if verified, err := a.volumes.Local().IsVerified(v); verified || err != nil {
 		return err
 	}
-	path, err := a.volumes.Incoming(v)
+	path, err := a.volumes.Local().Incoming(v)
 	if err != nil {
 		return err
 	}
@@ -87,8 +87,8 @@ func (a *agent) receive(_ context.Context, v *corev1.PersistentVolume, m *volume
 			return err
 		}
 	}
-	if err := a.volumes.MarkVerified(v); err != nil {
+	if err := a.volumes.Local().MarkVerified(v); err != nil {
 		return err
 	}
-	return a.volumes.Arrive(v)
+	return a.volumes.Local().Arrive(v)
 }

@@ -53,7 +53,7 @@ func (a *agent) findSource(ctx context.Context, name string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	dir, err := a.volumes.FindUnused(ctx, source)
+	dir, err := a.volumes.Local().FindUnused(ctx, source)
 	if err != nil {
 		return "", err
 	}

@@ -65,12 +65,12 @@ func (a *agent) transfer(
 	case local == nil:
 		return fmt.Errorf("volume %s is not on this node", v.Name)
 	case kind == volumebackup.KindFill:
-		return a.volumes.FillLocal(ctx, local, func(staging string) (string, error) {
+		return a.volumes.Local().Fill(ctx, local, func(staging string) (string, error) {
 			filled := filepath.Join(staging, "data")
 			return filled, errors.Join(os.Mkdir(filled, 0o777), s.Fill(v, filled))
 		})
 	default:
-		if dir, err = a.volumes.FindLocal(local); err != nil {
+		if dir, err = a.volumes.Local().Find(local); err != nil {
 			return err
 		}
 	}

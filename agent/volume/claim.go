@@ -7,15 +7,12 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 
 	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/shepherd-project/shepherd/agent/host/tree"
-	"github.com/shepherd-project/shepherd/agent/volume/volumedir"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -79,48 +76,6 @@ func mountOver(source, target string) error {
 		return errors.Join(fmt.Errorf("mount %s as a slave: %w", source, err), unix.Unmount(target, unix.MNT_DETACH))
 	}
 	return nil
-}
-
-// LocalPath is where the data of a volume is that the cluster's own provisioner has made.
-func (m *Manager) LocalPath(volume *corev1.PersistentVolume) (string, error) {
-	if volume.Spec.Local == nil || volume.Spec.Local.Path != volume.Name {
-		return "", fmt.Errorf("%w: the data of volume %q is not managed by the agent", ErrInvalid, volume.Name)
-	}
-	return filepath.Join(m.cfg.LocalDir, volume.Name), checkName(volume.Name)
-}
-
-// RemoveLocal removes the data of such a volume, whatever it is. The caller knows that no
-// claim has it any more.
-func (m *Manager) RemoveLocal(ctx context.Context, volume *corev1.PersistentVolume) error {
-	path, err := m.LocalPath(volume)
-	if err != nil {
-		return err
-	}
-	if err := m.checkLocalDir(); err != nil {
-		return err
-	}
-	if err := tree.SetAside(m.fillDir(volume), m.cfg.LocalDir); err != nil { // so that no fill can end later
-		return err
-	}
-	if err := m.abandonArrival(volume.Name); err != nil {
-		return err
-	}
-	if err := m.retireLabel(volume); err != nil {
-		return err
-	}
-	notes := m.notesOf(volume.Name)
-	stamp := volumedir.StampFile(m.cfg.LocalDir, volume.Name)
-	if err := errors.Join(m.forgetOriginal(volume.Name), removeIfPresent(stamp), notes.Remove()); err != nil {
-		return err
-	}
-	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
-		return m.removeMovedMark(volume.Name) // no pod has used it
-	}
-	err = tree.Discard(ctx, m.cfg.Logger, path, m.cfg.LocalDir)
-	if err == nil {
-		err = m.removeMovedMark(volume.Name)
-	}
-	return errors.Join(err, m.checkLocalDir())
 }
 
 // directories is an fs.FS for WalkDir. Unlike Root.FS it takes names that are not UTF-8.

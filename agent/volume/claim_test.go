@@ -70,7 +70,7 @@ func TestClaimOutlivesItsPods(t *testing.T) {
 	if got := write("second"); got != "first" {
 		t.Errorf("the next pod reads %q", got)
 	}
-	path, err := m.LocalPath(v)
+	path, err := m.local.Path(v)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -78,7 +78,7 @@ func TestClaimOutlivesItsPods(t *testing.T) {
 	if err := unix.Stat(path, &st); err != nil || st.Gid != 4711 {
 		t.Errorf("the volume belongs to group %d, %v", st.Gid, err)
 	}
-	if err := m.RemoveLocal(t.Context(), v); err != nil {
+	if err := m.local.Remove(t.Context(), v); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := os.Lstat(path); !errors.Is(err, os.ErrNotExist) {
@@ -104,12 +104,12 @@ func TestVolumeInUseIsNotCopied(t *testing.T) {
 	impatient, cancel := context.WithCancel(t.Context())
 	cancel()
 	for i, v := range volumes {
-		if _, err := m.FindUnused(impatient, v); err == nil || !strings.Contains(err.Error(), "still uses volume "+v.Name) {
+		if _, err := m.local.FindUnused(impatient, v); err == nil || !strings.Contains(err.Error(), "still uses volume "+v.Name) {
 			t.Errorf("while its pod has it: %v", err)
 		}
 		removed := make(chan error, 1)
 		go func() { removed <- m.Remove(t.Context(), string(pods[i].UID)) }()
-		path, err := m.FindUnused(t.Context(), v)
+		path, err := m.local.FindUnused(t.Context(), v)
 		if err := errors.Join(err, <-removed); err != nil || path != filepath.Join(m.cfg.LocalDir, v.Name) {
 			t.Errorf("after its pod: %q, %v", path, err)
 		}
@@ -147,7 +147,7 @@ func TestVolumesOfAdministrators(t *testing.T) {
 		if err := m.Remove(t.Context(), string(pod.UID)); err != nil {
 			t.Fatal(err)
 		}
-		if err := m.RemoveLocal(t.Context(), v); !errors.Is(err, ErrInvalid) {
+		if err := m.local.Remove(t.Context(), v); !errors.Is(err, ErrInvalid) {
 			t.Errorf("%s: its data is removed: %v", name, err)
 		}
 		read(t, dir, "file")

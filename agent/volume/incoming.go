@@ -19,46 +19,46 @@ import (
 
 const incomingPrefix = ".moving-"
 
-func (m *Manager) incomingDir(volume string) string {
-	return filepath.Join(m.cfg.LocalDir, incomingPrefix+volume)
+func (s *LocalStore) incomingDir(volume string) string {
+	return filepath.Join(s.cfg.LocalDir, incomingPrefix+volume)
 }
 
-func (m *Manager) incomingData(volume string) string {
-	return filepath.Join(m.incomingDir(volume), "data")
+func (s *LocalStore) incomingData(volume string) string {
+	return filepath.Join(s.incomingDir(volume), "data")
 }
 
-func (m *Manager) verifiedPath(volume string) string {
-	return filepath.Join(m.incomingDir(volume), "verified")
+func (s *LocalStore) verifiedPath(volume string) string {
+	return filepath.Join(s.incomingDir(volume), "verified")
 }
 
 // Incoming returns the path to which the data of a move's target is copied. Only its parent is sure to exist.
-func (m *Manager) Incoming(volume *corev1.PersistentVolume) (string, error) {
-	if _, err := m.LocalPath(volume); err != nil {
+func (s *LocalStore) Incoming(volume *corev1.PersistentVolume) (string, error) {
+	if _, err := s.Path(volume); err != nil {
 		return "", err
 	}
-	if err := m.checkLocalDir(); err != nil {
+	if err := s.checkLocalDir(); err != nil {
 		return "", err
 	}
-	if err := m.makeFillDir(m.incomingDir(volume.Name)); err != nil {
+	if err := s.makeFillDir(s.incomingDir(volume.Name)); err != nil {
 		return "", err
 	}
-	return m.incomingData(volume.Name), nil
+	return s.incomingData(volume.Name), nil
 }
 
 // MarkVerified records that the copies of a move are verified and durable. volume is its first target.
-func (m *Manager) MarkVerified(volume *corev1.PersistentVolume) error {
-	if err := os.WriteFile(m.verifiedPath(volume.Name), nil, 0o600); err != nil {
+func (s *LocalStore) MarkVerified(volume *corev1.PersistentVolume) error {
+	if err := os.WriteFile(s.verifiedPath(volume.Name), nil, 0o600); err != nil {
 		return err
 	}
-	return syncPath(m.incomingDir(volume.Name), unix.Fsync)
+	return syncPath(s.incomingDir(volume.Name), unix.Fsync)
 }
 
 // IsVerified reports whether MarkVerified was called.
-func (m *Manager) IsVerified(volume *corev1.PersistentVolume) (bool, error) {
-	if err := m.checkLocalDir(); err != nil {
+func (s *LocalStore) IsVerified(volume *corev1.PersistentVolume) (bool, error) {
+	if err := s.checkLocalDir(); err != nil {
 		return false, err
 	}
-	_, err := os.Lstat(m.verifiedPath(volume.Name))
+	_, err := os.Lstat(s.verifiedPath(volume.Name))
 	if isAbsent(err) {
 		return false, nil
 	}
@@ -66,45 +66,45 @@ func (m *Manager) IsVerified(volume *corev1.PersistentVolume) (bool, error) {
 }
 
 // Arrive gives a verified copy its path, unless an earlier call has done so. It fails if anything else is there.
-func (m *Manager) Arrive(volume *corev1.PersistentVolume) error {
-	path, err := m.LocalPath(volume)
+func (s *LocalStore) Arrive(volume *corev1.PersistentVolume) error {
+	path, err := s.Path(volume)
 	if err != nil {
 		return err
 	}
-	m.local.Lock()
-	defer m.local.Unlock()
-	if err := m.checkLocalDirLocked(false); err != nil {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := s.checkLocalDirLocked(false); err != nil {
 		return err
 	}
-	if _, err := os.Lstat(m.incomingDir(volume.Name)); err != nil {
+	if _, err := os.Lstat(s.incomingDir(volume.Name)); err != nil {
 		return fmt.Errorf("the copy of volume %s is gone: %w", volume.Name, err)
 	}
-	err = unix.Renameat2(unix.AT_FDCWD, m.incomingData(volume.Name), unix.AT_FDCWD, path, unix.RENAME_NOREPLACE)
+	err = unix.Renameat2(unix.AT_FDCWD, s.incomingData(volume.Name), unix.AT_FDCWD, path, unix.RENAME_NOREPLACE)
 	if err == unix.ENOENT {
 		_, err = os.Lstat(path)
 	}
 	if err != nil {
 		return fmt.Errorf("give the copy the path %s: %w", path, err)
 	}
-	errSync := errors.Join(syncPath(m.cfg.LocalDir, unix.Fsync), syncPath(filepath.Dir(m.cfg.LocalDir), unix.Fsync))
-	return errors.Join(errSync, m.checkLocalDirLocked(false))
+	errSync := errors.Join(syncPath(s.cfg.LocalDir, unix.Fsync), syncPath(filepath.Dir(s.cfg.LocalDir), unix.Fsync))
+	return errors.Join(errSync, s.checkLocalDirLocked(false))
 }
 
 // AbandonIncoming leaves the unfinished copies of all volumes but some to tree.Sweep. No pod has ever used one.
-func (m *Manager) AbandonIncoming(keep []string) error {
-	entries, err := os.ReadDir(m.cfg.LocalDir)
+func (s *LocalStore) AbandonIncoming(keep []string) error {
+	entries, err := os.ReadDir(s.cfg.LocalDir)
 	if isAbsent(err) {
 		return nil
 	}
 	for _, entry := range entries {
 		if volume, is := strings.CutPrefix(entry.Name(), incomingPrefix); is && !slices.Contains(keep, volume) {
-			err = errors.Join(err, tree.SetAside(m.incomingDir(volume), m.cfg.LocalDir))
+			err = errors.Join(err, tree.SetAside(s.incomingDir(volume), s.cfg.LocalDir))
 		}
 	}
 	return err
 }
 
 // abandonArrival is for a deleted volume. No copy can arrive afterwards.
-func (m *Manager) abandonArrival(volume string) error {
-	return tree.SetAside(m.incomingDir(volume), m.cfg.LocalDir)
+func (s *LocalStore) abandonArrival(volume string) error {
+	return tree.SetAside(s.incomingDir(volume), s.cfg.LocalDir)
 }

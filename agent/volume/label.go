@@ -1,17 +1,14 @@
 package volume
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
 	"path/filepath"
 	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/shepherd-project/shepherd/agent/host/tree"
 	"github.com/shepherd-project/shepherd/agent/volume/claimlabel"
 	"github.com/shepherd-project/shepherd/agent/volume/volumedir"
 	"github.com/shepherd-project/shepherd/api/volume/handover"
@@ -19,72 +16,72 @@ import (
 	"github.com/shepherd-project/shepherd/api/volume/volumemove"
 )
 
-// labels are those of the local volumes. A change needs the lock local.
-func (m *Manager) labels() claimlabel.Labels {
-	return claimlabel.Labels{Dir: m.cfg.LocalDir, Logger: m.cfg.Logger}
+// labels are those of the local volumes. A change needs mu.
+func (s *LocalStore) labels() claimlabel.Labels {
+	return claimlabel.Labels{Dir: s.cfg.LocalDir, Logger: s.cfg.Logger}
 }
 
 // labelOrigin links the directory of a restored claim to that claim's predecessor.
-func (m *Manager) labelOrigin(volume string, claim *corev1.PersistentVolumeClaim) {
+func (s *LocalStore) labelOrigin(volume string, claim *corev1.PersistentVolumeClaim) {
 	origin := claim.Annotations[volumebackup.AnnotationRestoredFrom]
 	if origin == "" {
 		return
 	}
-	m.local.Lock()
-	defer m.local.Unlock()
-	m.labels().NoteRestoredFrom(volume, origin)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.labels().NoteRestoredFrom(volume, origin)
 }
 
 // retireLabel precedes the removal of a volume's directory.
-func (m *Manager) retireLabel(volume *corev1.PersistentVolume) error {
-	m.local.Lock()
-	defer m.local.Unlock()
+func (s *LocalStore) retireLabel(volume *corev1.PersistentVolume) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	if volumemove.SwitchOf(volume) == nil {
-		return removeIfPresent(m.labels().Path(volume.Name))
+		return removeIfPresent(s.labels().Path(volume.Name))
 	}
-	m.labels().NoteLeft(volume)
+	s.labels().NoteLeft(volume)
 	return nil
 }
 
 // NoteUses renews the uses in the labels of local volumes, including those that the cluster does not know.
-func (m *Manager) NoteUses() error {
-	volumes, err := m.labels().Volumes()
-	used := m.usedVolumes()
+func (s *LocalStore) NoteUses() error {
+	volumes, err := s.labels().Volumes()
+	used := s.usedVolumes()
 	for _, volume := range volumes {
-		m.noteUse(volume, used[volume])
+		s.noteUse(volume, used[volume])
 	}
 	return err
 }
 
-func (m *Manager) usedVolumes() map[string]bool {
+func (s *LocalStore) usedVolumes() map[string]bool {
 	used := map[string]bool{}
-	for _, use := range m.localLinks("*") {
+	for _, use := range s.localLinks("*") {
 		used[use.volume] = true
 	}
 	return used
 }
 
 // noteUse is told whether the volume was in use a moment ago.
-func (m *Manager) noteUse(volume string, wasUsed bool) {
-	m.local.Lock()
-	defer m.local.Unlock()
-	if label, err := m.labels().Read(volume); err == nil && label.InUse != wasUsed {
-		wasUsed = m.isClaimed(volume)
+func (s *LocalStore) noteUse(volume string, wasUsed bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if label, err := s.labels().Read(volume); err == nil && label.InUse != wasUsed {
+		wasUsed = s.isClaimed(volume)
 	}
-	m.checkUseLocked(volume, wasUsed)
+	s.checkUseLocked(volume, wasUsed)
 }
 
 // checkUseLocked brings the uses in a label up to date. It must precede each new stamp of a directory that is not
 // in use, because the present stamp may be the only trace of a use.
-func (m *Manager) checkUseLocked(volume string, inUse bool) {
-	m.labels().Edit(volume, func(label *volumemove.Directory) bool {
+func (s *LocalStore) checkUseLocked(volume string, inUse bool) {
+	s.labels().Edit(volume, func(label *volumemove.Directory) bool {
 		if label.Claim == "" {
 			return false
 		}
-		stamp := m.stampOf(volume)
+		stamp := s.stampOf(volume)
 		return stamp != nil && addStampedUse(label, *stamp, inUse, time.Now().UTC())
 	})
-	m.labels().NoteCheck(volume, inUse)
+	s.labels().NoteCheck(volume, inUse)
 }
 
 // addStampedUse adds what a directory's stamp shows beyond its label. An agent up to v0.9.0 stamps a directory, and
@@ -146,8 +143,8 @@ func mergeStampedUse(label *volumemove.Directory, stamped volumemove.Use, inUse 
 }
 
 // stampOf returns nil unless a directory has a stamp that describes it.
-func (m *Manager) stampOf(volume string) *volumedir.Record {
-	dir, err := volumedir.Open(filepath.Join(m.cfg.LocalDir, volume), m.cfg.LocalDir, volume)
+func (s *LocalStore) stampOf(volume string) *volumedir.Record {
+	dir, err := volumedir.Open(filepath.Join(s.cfg.LocalDir, volume), s.cfg.LocalDir, volume)
 	if err != nil {
 		return nil // the use stays unknown, and a restore then asks
 	}
@@ -159,19 +156,19 @@ func (m *Manager) stampOf(volume string) *volumedir.Record {
 }
 
 // judgeLeftLocked refuses a volume to a claim that has left it. Only a restored cluster binds them again.
-func (m *Manager) judgeLeftLocked(in *inspection, volume *corev1.PersistentVolume) error {
-	label, err := m.labels().Read(in.volume)
+func (s *LocalStore) judgeLeftLocked(in *inspection, volume *corev1.PersistentVolume) error {
+	label, err := s.labels().Read(in.volume)
 	if err != nil || !claimlabel.HasLeft(label, volume) {
 		return err
 	}
 	if in.facts.Accepted {
 		label.Left = nil
-		if m.labels().Save(in.volume, label) == nil {
+		if s.labels().Save(in.volume, label) == nil {
 			return nil
 		}
-		return removeIfPresent(m.labels().Path(in.volume)) // a full disk takes no new label
+		return removeIfPresent(s.labels().Path(in.volume)) // a full disk takes no new label
 	}
-	advice, err := m.adviseOnLater(volume, label)
+	advice, err := s.adviseOnLater(volume, label)
 	if err != nil {
 		return err
 	}
@@ -186,8 +183,8 @@ func (m *Manager) judgeLeftLocked(in *inspection, volume *corev1.PersistentVolum
 }
 
 // adviseOnLater names the latest place of a claim's data that this node knows. The claim may have come back here.
-func (m *Manager) adviseOnLater(volume *corev1.PersistentVolume, latest volumemove.Directory) (string, error) {
-	all, err := m.directories()
+func (s *LocalStore) adviseOnLater(volume *corev1.PersistentVolume, latest volumemove.Directory) (string, error) {
+	all, err := s.directories()
 	if err != nil {
 		return "", err
 	}
@@ -206,42 +203,7 @@ func (m *Manager) adviseOnLater(volume *corev1.PersistentVolume, latest volumemo
 	return advice, nil
 }
 
-func (m *Manager) directories() ([]volumemove.Directory, error) {
-	used := m.usedVolumes()
-	return m.labels().List(m.cfg.NodeName, func(volume string) bool { return used[volume] })
-}
-
-// ServeCopies is the handler of volumemove.PathCopies.
-func (m *Manager) ServeCopies(w http.ResponseWriter, r *http.Request) {
-	local, errLocal := m.directories()
-	replicated, errReplicated := m.cfg.Replicas.Copies()
-	errDisk := m.checkLocalDir()
-	if errDisk != nil { // a disk that is not mounted looks empty, or shows what it has hidden
-		local = nil
-	}
-	for i, d := range local {
-		if d.Volume == r.FormValue("measure") && !d.Erased {
-			used, _ := tree.Measure(r.Context(), filepath.Join(m.cfg.LocalDir, d.Volume)) // a partial result counts
-			local[i].Bytes = used.Bytes
-		}
-	}
-	copies := volumemove.Copies{Directories: slices.Concat(local, replicated)}
-	if err := errors.Join(errDisk, errLocal, errReplicated); err != nil {
-		copies.Problem = err.Error()
-	}
-	if err := json.NewEncoder(w).Encode(copies); err != nil {
-		m.cfg.Logger.Debug("list of the volumes' copies not sent", "error", err)
-	}
-}
-
-// ServeDirectories is the handler of volumemove.PathDirectories.
-func (m *Manager) ServeDirectories(w http.ResponseWriter, _ *http.Request) {
-	all, err := m.directories()
-	if err := errors.Join(err, m.checkLocalDir()); err != nil { // a disk that is not mounted would look empty
-		http.Error(w, err.Error(), http.StatusInternalServerError)
-		return
-	}
-	if err := json.NewEncoder(w).Encode(all); err != nil {
-		m.cfg.Logger.Debug("list of local volumes not sent", "error", err)
-	}
+func (s *LocalStore) directories() ([]volumemove.Directory, error) {
+	used := s.usedVolumes()
+	return s.labels().List(s.cfg.NodeName, func(volume string) bool { return used[volume] })
 }

@@ -25,16 +25,16 @@ func TestRestoredClaimDoesNotGetAVolumeThatItHasLeft(t *testing.T) {
 		next := volumemove.Place{Node: "b", Volume: "pvc-2"}
 		released := m.volume.DeepCopy()
 		volumemove.Switch{To: next, ReleasedAs: "nobody"}.Release(released)
-		allSucceed(t, m.SyncLocal(t.Context(), m.volume))
+		allSucceed(t, m.local.Sync(t.Context(), m.volume))
 		state := handover.VolumeDiverged
 		if erases {
-			allSucceed(t, m.RemoveLocal(t.Context(), released))
+			allSucceed(t, m.local.Remove(t.Context(), released))
 			state, m.rows = handover.VolumeMissing, ""
 		} else {
-			_, err := m.inspectLocal(released)
+			_, err := m.local.inspect(released)
 			allSucceed(t, err)
 		}
-		all, err := m.directories()
+		all, err := m.local.directories()
 		if err != nil || len(all) != 1 || all[0].Revision != 7 || all[0].Left.To != next || all[0].Erased != erases {
 			t.Fatalf("the node lists %+v, %v", all, err)
 		}
@@ -54,8 +54,8 @@ func TestLabelHasTheUses(t *testing.T) {
 	m.wantRows()
 	want := func(when string, inUse bool) {
 		t.Helper()
-		allSucceed(t, m.NoteUses())
-		all, err := m.directories()
+		allSucceed(t, m.local.NoteUses())
+		all, err := m.local.directories()
 		if err != nil || len(all) != 1 || len(all[0].Uses) != 1 || all[0].InUse != inUse || all[0].Uses[0].Open != inUse {
 			t.Errorf("%s, the node lists %+v, %v", when, all, err)
 		}
@@ -63,7 +63,7 @@ func TestLabelHasTheUses(t *testing.T) {
 	want("while the pod runs", true)
 	m.stop()
 	want("after its end", false)
-	allSucceed(t, os.WriteFile(m.labels().Path("pvc-1"), []byte(`{"claim":"shop/data","uids":["u"],"revision":7}`), 0o600))
+	allSucceed(t, os.WriteFile(m.local.labels().Path("pvc-1"), []byte(`{"claim":"shop/data","uids":["u"],"revision":7}`), 0o600))
 	want("with a label of v0.9.0", false)
 }
 
@@ -76,14 +76,14 @@ func TestLabelGetsAUseThatItHasMissed(t *testing.T) {
 	m.wantRows()
 	m.stop()
 	dayBefore := time.Now().Add(-24 * time.Hour).UTC()
-	m.labels().Edit("pvc-1", func(label *volumemove.Directory) bool {
+	m.local.labels().Edit("pvc-1", func(label *volumemove.Directory) bool {
 		label.Uses = []volumemove.Use{{From: dayBefore, To: dayBefore}}
 		label.InUse = false
 		return true
 	})
 	for range 2 {
-		allSucceed(t, m.NoteUses())
-		all, err := m.directories()
+		allSucceed(t, m.local.NoteUses())
+		all, err := m.local.directories()
 		if err != nil || len(all) != 1 || len(all[0].Uses) != 2 || all[0].LastUse().Sub(dayBefore) < 23*time.Hour {
 			t.Fatalf("the node lists %+v, %v", all, err)
 		}
@@ -140,8 +140,8 @@ func TestPowerCutDoesNotExtendAUse(t *testing.T) {
 	m.cutPower()
 	cut := time.Now()
 	m.startAgent()
-	allSucceed(t, m.SyncLocal(t.Context(), m.volume), m.NoteUses())
-	all, err := m.directories()
+	allSucceed(t, m.local.Sync(t.Context(), m.volume), m.local.NoteUses())
+	all, err := m.local.directories()
 	if err != nil || len(all) != 1 || len(all[0].Uses) != 1 || !all[0].Uses[0].Open || all[0].Uses[0].To.After(cut) {
 		t.Errorf("the node lists %+v, %v", all, err)
 	}

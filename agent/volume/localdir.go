@@ -87,39 +87,39 @@ func (r localDirRecord) disk() string {
 }
 
 // checkLocalDir fails if LocalDir is not the directory that has the volumes, and otherwise records it.
-func (m *Manager) checkLocalDir() error {
-	m.local.Lock()
-	defer m.local.Unlock()
-	return m.checkLocalDirLocked(false)
+func (s *LocalStore) checkLocalDir() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.checkLocalDirLocked(false)
 }
 
 // checkLocalDirLocked is told whether a volume in LocalDir is current, or has an operator's consent.
-func (m *Manager) checkLocalDirLocked(proven bool) error {
-	if m.cfg.Held == nil {
+func (s *LocalStore) checkLocalDirLocked(proven bool) error {
+	if s.cfg.Held == nil {
 		return nil
 	}
-	now, err := describeLocalDir(m.cfg.LocalDir)
-	if err = errors.Join(err, m.cfg.Held.Check()); err != nil {
+	now, err := describeLocalDir(s.cfg.LocalDir)
+	if err = errors.Join(err, s.cfg.Held.Check()); err != nil {
 		return err
 	}
-	path := filepath.Join(m.cfg.Held.Path(), localDirFile)
+	path := filepath.Join(s.cfg.Held.Path(), localDirFile)
 	var before localDirRecord
 	text, err := os.ReadFile(path)
 	if err == nil {
 		err = json.Unmarshal(text, &before)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		m.cfg.Logger.Warn("the record of the local volumes is unreadable and starts anew", "file", path, "error", err)
+		s.cfg.Logger.Warn("the record of the local volumes is unreadable and starts anew", "file", path, "error", err)
 	}
 	if now.Identity == before.Identity {
 		now.Mount = before.Mount
 	} else if name, cause := before.objectTo(now, proven); cause != nil {
 		return fmt.Errorf("%s is not the directory that had volume %s: %w. Mount %s, or remove %s if the volumes are lost",
-			m.cfg.LocalDir, name, cause, before.disk(), datadir.Display(path))
+			s.cfg.LocalDir, name, cause, before.disk(), datadir.Display(path))
 	}
 	if proven && now.Identity != "" && now.Mount.Point == "" {
-		if now.Mount, err = mountOfLocalDir(m.cfg.LocalDir); err != nil {
-			m.cfg.Logger.Warn("cannot find the disk of the local volumes", "error", err)
+		if now.Mount, err = mountOfLocalDir(s.cfg.LocalDir); err != nil {
+			s.cfg.Logger.Warn("cannot find the disk of the local volumes", "error", err)
 		}
 	}
 	if now.Identity == before.Identity && now.Mount == before.Mount && slices.Equal(now.Volumes, before.Volumes) {
@@ -130,7 +130,7 @@ func (m *Manager) checkLocalDirLocked(proven bool) error {
 		err = atomicfile.Save(path, text, 0o600)
 	}
 	if err != nil { // a full disk must not prevent the removal of a volume
-		m.cfg.Logger.Warn("cannot record the local volumes, so a missing disk may go unnoticed", "error", err)
+		s.cfg.Logger.Warn("cannot record the local volumes, so a missing disk may go unnoticed", "error", err)
 	}
 	return nil
 }

@@ -33,8 +33,8 @@ func TestMissingVolumeMayBeUnmounted(t *testing.T) {
 		if err := m.mountLocal(t.Context(), mount); !errors.Is(err, want) {
 			t.Errorf("mountLocal without %s = %v, want %v", dir, err, want)
 		}
-		if err := m.RemoveLocal(t.Context(), v); !errors.Is(err, want) {
-			t.Errorf("RemoveLocal without %s = %v, want %v", dir, err, want)
+		if err := m.local.Remove(t.Context(), v); !errors.Is(err, want) {
+			t.Errorf("Remove without %s = %v, want %v", dir, err, want)
 		}
 		allSucceed(t, os.Remove(dir), os.Rename(dir+"-disk", dir)) // it is still empty
 	}
@@ -45,5 +45,5 @@ func TestMissingVolumeMayBeUnmounted(t *testing.T) {
 	if got := read(t, mount.path, "file"); got != "precious" {
 		t.Errorf("the volume has %q, want precious", got)
 	}
-	allSucceed(t, os.RemoveAll(local+"/pvc-1"), m.RemoveLocal(t.Context(), v))
+	allSucceed(t, os.RemoveAll(local+"/pvc-1"), m.local.Remove(t.Context(), v))
 }

@@ -22,39 +22,39 @@ type inspection struct {
 	facts        volumedir.Facts
 }
 
-// inspectLocal returns the state of a volume, and fails if that is unknown. The volume may come from a cache.
-func (m *Manager) inspectLocal(volume *corev1.PersistentVolume) (localState, error) {
-	return m.withInspection(volume, func(in *inspection) error {
+// inspect returns the state of a volume, and fails if that is unknown. The volume may come from a cache.
+func (s *LocalStore) inspect(volume *corev1.PersistentVolume) (localState, error) {
+	return s.withInspection(volume, func(in *inspection) error {
 		switch in.facts.Step(false) {
 		case volumedir.Begin, volumedir.Renew, volumedir.End:
 			in.due = true
 			return nil
 		case volumedir.Reseal:
-			m.warnOfStamp(in.volume, in.dir.Seal(*in.facts.Latest()))
+			s.warnOfStamp(in.volume, in.dir.Seal(*in.facts.Latest()))
 		}
 		in.propose(*in.facts.Latest())
 		return nil
 	})
 }
 
-// advanceLocal is inspectLocal for a volume that was just read from the servers. It stamps the directory, and
+// advance is inspect for a volume that was just read from the servers. It stamps the directory, and
 // returns the record that the cluster must store next. mount is that of a pod which is about to start, or "".
-func (m *Manager) advanceLocal(volume *corev1.PersistentVolume, mount string) (localState, error) {
-	return m.withInspection(volume, func(in *inspection) (err error) {
+func (s *LocalStore) advance(volume *corev1.PersistentVolume, mount string) (localState, error) {
+	return s.withInspection(volume, func(in *inspection) (err error) {
 		starts := mount != ""
 		if starts {
-			if err := m.checkNotMovedLocked(in.volume); err != nil {
+			if err := s.checkNotMovedLocked(in.volume); err != nil {
 				return err
 			}
 		}
-		m.checkUseLocked(in.volume, in.facts.Claimed) // a power cut may have ended the last use
+		s.checkUseLocked(in.volume, in.facts.Claimed) // a power cut may have ended the last use
 		record, errStamp := in.take(in.facts.Step(starts), starts || in.facts.Claimed)
-		m.warnOfStamp(in.volume, errStamp)
+		s.warnOfStamp(in.volume, errStamp)
 		in.propose(record)
-		delete(m.overdue, in.volume)
+		delete(s.overdue, in.volume)
 		if original := in.facts.Latest(); original != nil && !original.ID.Matches(record.ID) {
 			if err := volumedir.Supersede(in.path, *original, record); err != nil {
-				m.cfg.Logger.Warn("cannot mark the original of a moved volume as outdated", "volume", in.volume, "error", err)
+				s.cfg.Logger.Warn("cannot mark the original of a moved volume as outdated", "volume", in.volume, "error", err)
 			}
 		}
 		if !starts {
@@ -63,7 +63,7 @@ func (m *Manager) advanceLocal(volume *corev1.PersistentVolume, mount string) (l
 		if in.info, err = in.dir.Stat(); err != nil {
 			return err
 		}
-		m.labels().NoteUse(in.volume, true)
+		s.labels().NoteUse(in.volume, true)
 		return localUse{in.volume, mount}.record() // from now on, nobody seals the directory
 	})
 }
@@ -93,61 +93,61 @@ func (in *inspection) propose(record volumedir.Record) {
 	}
 }
 
-func (m *Manager) warnOfStamp(volume string, err error) {
+func (s *LocalStore) warnOfStamp(volume string, err error) {
 	if err != nil {
-		m.cfg.Logger.Warn("cannot mark a volume's directory, so a copy of it will need `sheepctl volume accept`",
+		s.cfg.Logger.Warn("cannot mark a volume's directory, so a copy of it will need `sheepctl volume accept`",
 			"volume", volume, "error", err)
 	}
 }
 
 // withInspection inspects a volume under the lock, and calls usable if pods may use its directory.
-func (m *Manager) withInspection(volume *corev1.PersistentVolume, usable func(*inspection) error) (localState, error) {
-	path, err := m.LocalPath(volume)
+func (s *LocalStore) withInspection(volume *corev1.PersistentVolume, usable func(*inspection) error) (localState, error) {
+	path, err := s.Path(volume)
 	if err != nil {
 		return localState{}, err
 	}
-	m.local.Lock()
-	defer m.local.Unlock()
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	in := &inspection{volume: volume.Name, path: path}
-	in.dir, err = volumedir.Open(path, m.cfg.LocalDir, volume.Name)
+	in.dir, err = volumedir.Open(path, s.cfg.LocalDir, volume.Name)
 	if err == nil {
 		defer in.dir.Close() // its writes were synced
 		in.facts.Found = &in.dir.Found
 	} else if !isAbsent(err) {
 		return localState{}, err
 	}
-	if err := m.judgeLocked(in, volume); err != nil {
+	if err := s.judgeLocked(in, volume); err != nil {
 		return in.localState, err
 	}
-	m.noteVerdictLocked(in)
+	s.noteVerdictLocked(in)
 	if in.problem != nil {
 		if expected := in.facts.Expected(); expected != nil {
 			in.propose(*expected) // the cluster may lack the end of the last use
 		}
 		return in.localState, nil
 	}
-	if err := errors.Join(m.forgetOriginal(in.volume), m.checkLocalDirLocked(true)); err != nil {
+	if err := errors.Join(s.forgetOriginal(in.volume), s.checkLocalDirLocked(true)); err != nil {
 		return localState{}, err
 	}
-	m.labels().NoteBound(volume, volumemove.Place{Node: m.cfg.NodeName, Volume: volume.Name})
+	s.labels().NoteBound(volume, volumemove.Place{Node: s.cfg.NodeName, Volume: volume.Name})
 	err = usable(in)
 	return in.localState, err
 }
 
 // judgeLocked gathers the facts, and sets the state.
-func (m *Manager) judgeLocked(in *inspection, volume *corev1.PersistentVolume) error {
-	errLocalDir := m.checkLocalDirLocked(false)
+func (s *LocalStore) judgeLocked(in *inspection, volume *corev1.PersistentVolume) error {
+	errLocalDir := s.checkLocalDirLocked(false)
 	if errLocalDir != nil && !errors.Is(errLocalDir, errOtherLocalDir) {
 		return errLocalDir
 	}
-	if err := errors.Join(m.addUsesLocked(in), m.addNotesLocked(in)); err != nil {
+	if err := errors.Join(s.addUsesLocked(in), s.addNotesLocked(in)); err != nil {
 		return err
 	}
 	record, errRecord := volumedir.Parse(volume.Annotations[handover.AnnotationVolumeDirectory])
 	in.facts.Record = record
 	in.facts.Accepted = handover.VolumeStateOf(volume.Annotations) == handover.VolumeAccepted
 	in.facts.Blocked = handover.VolumeStateOf(volume.Annotations).Blocks()
-	in.facts.Overdue = m.overdue[in.volume] || record != nil && in.facts.Latest().IsOverdue(time.Now())
+	in.facts.Overdue = s.overdue[in.volume] || record != nil && in.facts.Latest().IsOverdue(time.Now())
 	in.facts.DiskLost = errors.Is(errLocalDir, errLocalDiskLost)
 	in.verdict = in.facts.Verdict()
 
@@ -160,7 +160,7 @@ func (m *Manager) judgeLocked(in *inspection, volume *corev1.PersistentVolume) e
 	case lacksVolumes, in.facts.DiskLost && record == nil && !in.verdict.Usable():
 		in.problem = errLocalDir
 	case !in.verdict.Usable():
-		in.problem = m.explain(in, replica.ClaimOf(volume))
+		in.problem = s.explain(in, replica.ClaimOf(volume))
 	case errRecord != nil && !in.facts.Accepted:
 		in.state = handover.VolumeDiverged
 		in.problem = fmt.Errorf("the annotation %s of volume %s is unreadable: %w",
@@ -168,34 +168,34 @@ func (m *Manager) judgeLocked(in *inspection, volume *corev1.PersistentVolume) e
 	default:
 		in.state = handover.VolumeCreated
 	}
-	if err := m.judgeMovedLocked(in, volume); err != nil || errLocalDir != nil {
+	if err := s.judgeMovedLocked(in, volume); err != nil || errLocalDir != nil {
 		return err
 	}
-	m.labels().NoteLeft(volume)
-	return m.judgeLeftLocked(in, volume)
+	s.labels().NoteLeft(volume)
+	return s.judgeLeftLocked(in, volume)
 }
 
-// FindLocal is LocalPath for a volume whose directory has the last writes. If it has no directory, the error
+// Find is Path for a volume whose directory has the last writes. If it has no directory, the error
 // is fs.ErrNotExist, unless the volumes' disk may not be mounted.
-func (m *Manager) FindLocal(volume *corev1.PersistentVolume) (string, error) {
-	path, err := m.LocalPath(volume)
+func (s *LocalStore) Find(volume *corev1.PersistentVolume) (string, error) {
+	path, err := s.Path(volume)
 	if err != nil {
 		return "", err
 	}
-	_, err = m.findLocal(volume)
+	_, err = s.find(volume)
 	return path, err
 }
 
-// findLocal returns the error of FindLocal, with the verdict behind it if there is one.
-func (m *Manager) findLocal(volume *corev1.PersistentVolume) (volumedir.Verdict, error) {
-	found, err := m.withInspection(volume, func(*inspection) error { return nil })
+// find returns the error of Find, with the verdict behind it if there is one.
+func (s *LocalStore) find(volume *corev1.PersistentVolume) (volumedir.Verdict, error) {
+	found, err := s.withInspection(volume, func(*inspection) error { return nil })
 	if err != nil {
 		return "", fmt.Errorf("%v", err) // whatever its cause, it does not say that the volume is missing
 	}
 	if found.problem == nil {
 		return found.verdict, nil
 	}
-	if err := m.checkLocalDir(); err != nil {
+	if err := s.checkLocalDir(); err != nil {
 		return "", fmt.Errorf("%v", err)
 	}
 	if found.verdict == volumedir.Absent {

@@ -146,7 +146,7 @@ func (m *machine) wantWait(state handover.VolumeState, parts ...string) {
 	if err == nil || isMount(m.mounted()) {
 		m.t.Fatalf("the pod starts: %v", err)
 	}
-	if _, err := m.FindLocal(m.volume); err == nil {
+	if _, err := m.local.Find(m.volume); err == nil {
 		m.t.Fatal("the directory would be backed up")
 	}
 	problem := m.volume.Annotations[handover.AnnotationVolumeProblem]

@@ -149,7 +149,7 @@ var stops = map[string]func(*move){
 		m.stopAgent()
 	},
 	"shutdown": func(m *move) {
-		allSucceed(m.t, m.SealLocal())
+		allSucceed(m.t, m.local.Seal())
 		m.cutPower()
 	},
 	"power cut and cleanup": func(m *move) {

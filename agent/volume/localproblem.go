@@ -19,7 +19,7 @@ var (
 
 // explain says why pods must not use a directory, and where the right one is. The text changes only with the
 // situation, because each change is a write to the cluster.
-func (m *Manager) explain(in *inspection, claim string) error {
+func (s *LocalStore) explain(in *inspection, claim string) error {
 	shown := datadir.Display(in.path)
 	latest := in.facts.Latest()
 	accept := fmt.Sprintf("`sheepctl volume accept %s --yes`", claim)
@@ -37,7 +37,7 @@ func (m *Manager) explain(in *inspection, claim string) error {
 	case in.verdict == volumedir.Unfinished:
 		return fmt.Errorf("%s %w. When the copy is complete, run %s", shown, errUnfinished, accept)
 	case in.facts.OtherKept:
-		return fmt.Errorf("%s %w. %s", shown, errDiverged, m.adviseOnKept(in, shown, accept))
+		return fmt.Errorf("%s %w. %s", shown, errDiverged, s.adviseOnKept(in, shown, accept))
 	case in.facts.Record == nil && in.facts.Found.IsSuperseded():
 		return fmt.Errorf("%s %w%s", shown, errOutdated, whereabouts(in.facts.Found.Stamp))
 	case in.facts.Record == nil:
@@ -79,11 +79,11 @@ func whereabouts(r *volumedir.Record) string {
 }
 
 // adviseOnKept says how to get the writes of an original that the agent has kept mounted.
-func (m *Manager) adviseOnKept(in *inspection, shown, accept string) string {
+func (s *LocalStore) adviseOnKept(in *inspection, shown, accept string) string {
 	if isMount(in.path) {
 		return fmt.Sprintf("To keep those, run on the node: `umount %s`", shown)
 	}
 	advice := fmt.Sprintf("To keep those, scale its workload to 0, and run on the node, before any reboot or cleanup: "+
-		"`cp -aT %[2]s %[1]s.new && mv -T %[1]s %[1]s.outdated && mv -T %[1]s.new %[1]s`", shown, m.originalPath(in.volume))
+		"`cp -aT %[2]s %[1]s.new && mv -T %[1]s %[1]s.outdated && mv -T %[1]s.new %[1]s`", shown, s.originalPath(in.volume))
 	return advice + ". Then run " + accept
 }

@@ -54,11 +54,11 @@ func TestAbsentDisk(t *testing.T) {
 		m := absent(t)
 		fresh := m.objects.bound("new", "pvc-2", corev1.PersistentVolumeSource{Local: &corev1.LocalVolumeSource{Path: "pvc-2"}})
 		fresh.Annotations = map[string]string{handover.AnnotationVolumeState: string(handover.VolumeNew)}
-		if err := m.SyncLocal(t.Context(), fresh); !errors.Is(err, errOtherLocalDir) {
-			t.Errorf("SyncLocal = %v", err)
+		if err := m.local.Sync(t.Context(), fresh); !errors.Is(err, errOtherLocalDir) {
+			t.Errorf("Sync = %v", err)
 		}
-		if err := m.RemoveLocal(t.Context(), m.volume); !errors.Is(err, errOtherLocalDir) {
-			t.Errorf("RemoveLocal = %v", err)
+		if err := m.local.Remove(t.Context(), m.volume); !errors.Is(err, errOtherLocalDir) {
+			t.Errorf("Remove = %v", err)
 		}
 		if err := m.fillWith("backup"); err == nil {
 			t.Error("a restore succeeds")
@@ -140,7 +140,7 @@ func TestSecondPodKeepsTheVolumeInUse(t *testing.T) {
 	second := podWith(claimVolume("data"))
 	second.UID = "uid-2"
 	m.apiError = errors.New("the record is right, so nothing must be written")
-	allSucceed(t, m.Setup(t.Context(), second, Info{}), m.Remove(t.Context(), "uid-2"), m.SyncLocal(t.Context(), m.volume))
+	allSucceed(t, m.Setup(t.Context(), second, Info{}), m.Remove(t.Context(), "uid-2"), m.local.Sync(t.Context(), m.volume))
 	m.apiError = nil
 	m.wantEarlyCopyRefused()
 }
@@ -158,7 +158,7 @@ func (m *machine) wantEarlyCopyRefused() {
 
 func TestShutdownWithoutAReboot(t *testing.T) {
 	m := runningMachine(t)
-	allSucceed(t, m.SealLocal())
+	allSucceed(t, m.local.Seal())
 	m.startAgent()
 	m.start(nil) // it has its mount already
 	m.wantEarlyCopyRefused()
@@ -240,7 +240,7 @@ func TestRestoreIntoABareMountPoint(t *testing.T) {
 }
 
 func (m *machine) fillWith(rows string) error {
-	return m.FillLocal(m.t.Context(), m.volume, func(dir string) (string, error) {
+	return m.local.Fill(m.t.Context(), m.volume, func(dir string) (string, error) {
 		m.sh(`mkdir -p "$1/data/db"; printf %s "$2" >"$1/data/db/table"`, dir, rows)
 		return filepath.Join(dir, "data"), nil
 	})

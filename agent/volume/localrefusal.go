@@ -14,8 +14,8 @@ import (
 // notesDir, beside DataDir, has the volumedir.Notes of all volumes.
 const notesDir = "agent/volume-notes"
 
-func (m *Manager) notesOf(volume string) volumedir.Notes {
-	return volumedir.Notes{Dir: filepath.Join(filepath.Dir(m.cfg.DataDir), notesDir), Volume: volume}
+func (s *LocalStore) notesOf(volume string) volumedir.Notes {
+	return volumedir.Notes{Dir: filepath.Join(filepath.Dir(s.cfg.DataDir), notesDir), Volume: volume}
 }
 
 // findAtStart returns the directories in LocalDir by volume. One that is unreadable is left out, and the next
@@ -37,28 +37,28 @@ func findAtStart(localDir string) map[string]volumedir.Found {
 }
 
 // addNotesLocked adds what the node remembers about a volume.
-func (m *Manager) addNotesLocked(in *inspection) (err error) {
-	if first, known := m.atStart[in.volume]; known && in.dir != nil {
+func (s *LocalStore) addNotesLocked(in *inspection) (err error) {
+	if first, known := s.atStart[in.volume]; known && in.dir != nil {
 		in.facts.AtStart = first.ID == in.dir.ID && first.Modified.Equal(in.dir.Modified)
 	}
-	in.facts.Ended, in.facts.Refusal, err = m.notesOf(in.volume).Read()
+	in.facts.Ended, in.facts.Refusal, err = s.notesOf(in.volume).Read()
 	return err
 }
 
 // noteVerdictLocked makes a refusal stand, or withdraws it. A failure is only logged, because a full disk must
 // neither stop a pod on the recorded directory nor keep the refusal from the cluster.
-func (m *Manager) noteVerdictLocked(in *inspection) {
+func (s *LocalStore) noteVerdictLocked(in *inspection) {
 	var err error
 	switch {
 	case in.problem == nil:
-		err = m.notesOf(in.volume).RemoveRefusal()
+		err = s.notesOf(in.volume).RemoveRefusal()
 	case !in.verdict.Usable():
-		delete(m.atStart, in.volume)
+		delete(s.atStart, in.volume)
 		if refusal := in.facts.NewRefusal(); refusal != nil {
-			err = m.notesOf(in.volume).SaveRefusal(*refusal)
+			err = s.notesOf(in.volume).SaveRefusal(*refusal)
 		}
 	}
 	if err != nil {
-		m.cfg.Logger.Warn("cannot note on the node whether a volume is refused", "volume", in.volume, "error", err)
+		s.cfg.Logger.Warn("cannot note on the node whether a volume is refused", "volume", in.volume, "error", err)
 	}
 }

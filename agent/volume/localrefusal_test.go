@@ -30,7 +30,7 @@ func (m *machine) shWithRsync(script string, args ...string) {
 // shutDown ends the agent and the pod as a clean shutdown does that reaches no server.
 func (m *machine) shutDown() {
 	m.t.Helper()
-	allSucceed(m.t, m.SealLocal())
+	allSucceed(m.t, m.local.Seal())
 	m.cutPower()
 }
 
@@ -217,7 +217,7 @@ func TestSnapshotAfterACleanStop(t *testing.T) {
 		}
 		t.Run(how+"/the whole machine", func(t *testing.T) {
 			m := snapshotted(t, dataPath)
-			allSucceed(t, m.RenewLocal(t.Context(), m.volume))
+			allSucceed(t, m.local.Renew(t.Context(), m.volume))
 			stop(m.machine)
 			m.swapDisks()
 			m.startAgent()
@@ -255,7 +255,7 @@ func TestSnapshotOfALongUse(t *testing.T) {
 func TestSnapshotWithMemory(t *testing.T) {
 	m := runningMachine(t)
 	stamp := m.volume.Annotations[handover.AnnotationVolumeDirectory]
-	allSucceed(t, m.RenewLocal(t.Context(), m.volume))
+	allSucceed(t, m.local.Renew(t.Context(), m.volume))
 	allSucceed(t, unix.Setxattr(m.dir, volumedir.Attribute, []byte(stamp), 0))
 	m.wantState(handover.VolumeDiverged)
 	allSucceed(t, m.CheckRunning(m.pod))

@@ -59,56 +59,20 @@ func (s localState) isRecordedIn(volume *corev1.PersistentVolume) bool {
 		s.text() == volume.Annotations[handover.AnnotationVolumeProblem]
 }
 
-// mountLocal gives a pod the directory of a volume, and holds the directory to its size.
-func (m *Manager) mountLocal(ctx context.Context, r *request) error {
-	volume := r.persistent
-	path, err := m.LocalPath(volume)
-	if err != nil {
-		return err
-	}
-	if err := m.checkNotHeld(r); err != nil {
-		return err
-	}
-	found, err := m.settleLocal(ctx, volume, r)
-	if err != nil {
-		return err
-	}
-	if found.problem != nil {
-		return fmt.Errorf("%w. `sheepctl doctor` says how to go on", found.problem)
-	}
-	if r.claim != nil {
-		m.labelOrigin(volume.Name, r.claim)
-	}
-	if err := m.limitLocal(ctx, r, path); err != nil {
-		return err
-	}
-	if err := m.bindDirectory(ctx, r, path); err != nil {
-		return err
-	}
-	mounted, err := os.Stat(r.path)
-	if err == nil && isMount(r.path) && !os.SameFile(mounted, found.info) { // a late disk was mounted meanwhile
-		err = fmt.Errorf("the directory of volume %s was replaced while it was being mounted", volume.Name)
-	}
-	if err != nil {
-		return errors.Join(err, unmountBelow(r.path))
-	}
-	return nil
-}
-
-// limitLocal fails only if ctx ends. An application is better off without its quota than without its data.
-func (m *Manager) limitLocal(ctx context.Context, r *request, path string) error {
+// limit fails only if ctx ends. An application is better off without its quota than without its data.
+func (s *LocalStore) limit(ctx context.Context, r *request, path string) error {
 	name, size := r.persistent.Name, r.persistent.Spec.Capacity.Storage()
 	notice := func(reason, format string, args ...any) {
 		if r.info.Notice != nil {
 			r.info.Notice(reason, fmt.Sprintf(format, args...))
 		}
 	}
-	m.local.Lock() // numbers of projects are unique
-	p, err := openProject(m.cfg.LocalDir, name)
-	m.local.Unlock()
+	s.mu.Lock() // numbers of projects are unique
+	p, err := openProject(s.cfg.LocalDir, name)
+	s.mu.Unlock()
 	if err != nil {
 		if isEmptyDir(path) {
-			notice("VolumeSizeNotEnforced", "volume %s can grow beyond its %s: %s has no project quotas (%v)", name, size, m.cfg.LocalDir, err)
+			notice("VolumeSizeNotEnforced", "volume %s can grow beyond its %s: %s has no project quotas (%v)", name, size, s.cfg.LocalDir, err)
 		}
 		return nil
 	}
@@ -117,58 +81,58 @@ func (m *Manager) limitLocal(ctx context.Context, r *request, path string) error
 		notice("VolumeQuotaPending", "the files of volume %s are getting its quota; that is done once, and the pod starts afterwards", name)
 	})
 	defer slow.Stop()
-	isInUse := !p.isWhole && len(m.usesOf(name)) > 0
+	isInUse := !p.isWhole && len(s.usesOf(name)) > 0
 	if err := p.limit(ctx, size.Value(), isInUse); err != nil && ctx.Err() == nil {
 		notice("VolumeSizeNotEnforced", "some files of volume %s do not count for its %s, and cannot be renamed; the next start tries again: %v", name, size, err)
 	}
 	return ctx.Err()
 }
 
-// GrowLocal raises the quota of a local volume to its size, so that its pods need no restart. The volume may come
+// Grow raises the quota of a local volume to its size, so that its pods need no restart. The volume may come
 // from a cache, because no quota is ever lowered here.
-func (m *Manager) GrowLocal(volume *corev1.PersistentVolume) error {
-	path, err := m.LocalPath(volume)
+func (s *LocalStore) Grow(volume *corev1.PersistentVolume) error {
+	path, err := s.Path(volume)
 	if err != nil {
 		return err
 	}
-	m.local.Lock()
-	defer m.local.Unlock()
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	err = raiseLimit(path, volume.Spec.Capacity.Storage().Value())
-	if errors.Is(err, fs.ErrNotExist) { // SyncLocal reports that
+	if errors.Is(err, fs.ErrNotExist) { // Sync reports that
 		return nil
 	}
 	return err
 }
 
-// SyncLocal creates the directory of a new local volume, and reports its state to the cluster. The volume
-// may come from a cache. SyncLocal makes no request while the record is right.
-func (m *Manager) SyncLocal(ctx context.Context, cached *corev1.PersistentVolume) error {
-	found, err := m.inspectLocal(cached)
+// Sync creates the directory of a new local volume, and reports its state to the cluster. The volume
+// may come from a cache. Sync makes no request while the record is right.
+func (s *LocalStore) Sync(ctx context.Context, cached *corev1.PersistentVolume) error {
+	found, err := s.inspect(cached)
 	if err != nil || found.isRecordedIn(cached) {
 		return err
 	}
 	if handover.VolumeStateOf(cached.Annotations) == "" && found.state == handover.VolumeMissing {
 		return nil // its next pod decides; see isFirstUse
 	}
-	volume, err := m.cfg.Claims.Volume(ctx, cached.Name)
+	volume, err := s.cfg.Claims.Volume(ctx, cached.Name)
 	if err != nil || volume.ResourceVersion != cached.ResourceVersion {
 		return err // the watch brings the newer version
 	}
-	_, err = m.settleLocal(ctx, volume, nil)
+	_, err = s.settle(ctx, volume, nil)
 	return err
 }
 
-// RenewLocal is SyncLocal for an agent that stops. It also renews the record of a volume in use, so that every
+// Renew is Sync for an agent that stops. It also renews the record of a volume in use, so that every
 // earlier snapshot of the machine is refused, even if the cluster never learns of the pods' end.
-func (m *Manager) RenewLocal(ctx context.Context, cached *corev1.PersistentVolume) error {
-	m.local.Lock()
-	m.overdue[cached.Name] = true
-	m.local.Unlock()
-	return m.SyncLocal(ctx, cached)
+func (s *LocalStore) Renew(ctx context.Context, cached *corev1.PersistentVolume) error {
+	s.mu.Lock()
+	s.overdue[cached.Name] = true
+	s.mu.Unlock()
+	return s.Sync(ctx, cached)
 }
 
-// settleLocal does what the record of a volume asks for, and records the result. r is nil unless a pod starts.
-func (m *Manager) settleLocal(ctx context.Context, volume *corev1.PersistentVolume, r *request) (localState, error) {
+// settle does what the record of a volume asks for, and records the result. r is nil unless a pod starts.
+func (s *LocalStore) settle(ctx context.Context, volume *corev1.PersistentVolume, r *request) (localState, error) {
 	var pod *corev1.Pod
 	var mount string
 	if r != nil {
@@ -177,38 +141,38 @@ func (m *Manager) settleLocal(ctx context.Context, volume *corev1.PersistentVolu
 	for attempt := 1; ; attempt++ {
 		recorded := handover.VolumeStateOf(volume.Annotations)
 		if recorded.PermitsEmpty() || (recorded == "" && isFirstUse(volume, pod)) {
-			err := m.createLocal(volume, recorded == handover.VolumeAccepted)
+			err := s.create(volume, recorded == handover.VolumeAccepted)
 			// An operator's consent must not wait for a later occasion: the report below withdraws it.
 			refused := recorded == handover.VolumeAccepted && errors.Is(err, errOtherLocalDir)
 			if err != nil && !refused {
 				return localState{}, err
 			}
 		}
-		found, err := m.advanceLocal(volume, mount)
-		if err != nil || m.cfg.States == nil || found.isRecordedIn(volume) {
+		found, err := s.advance(volume, mount)
+		if err != nil || s.cfg.States == nil || found.isRecordedIn(volume) {
 			return found, err
 		}
-		err = m.reportLocal(ctx, volume, found)
+		err = s.report(ctx, volume, found)
 		if err == nil {
 			return found, nil
 		}
 		if !apierrors.IsConflict(err) || attempt == recordAttempts {
 			return found, errors.Join(found.problem, fmt.Errorf("record the state of volume %s: %w", volume.Name, err))
 		}
-		volume, err = m.cfg.Claims.Volume(ctx, volume.Name)
+		volume, err = s.cfg.Claims.Volume(ctx, volume.Name)
 		if err != nil {
 			return found, err
 		}
 	}
 }
 
-// reportLocal stores a volume's state together with its record.
-func (m *Manager) reportLocal(ctx context.Context, volume *corev1.PersistentVolume, found localState) error {
+// report stores a volume's state together with its record.
+func (s *LocalStore) report(ctx context.Context, volume *corev1.PersistentVolume, found localState) error {
 	if found.record != "" {
 		volume = volume.DeepCopy()
 		metav1.SetMetaDataAnnotation(&volume.ObjectMeta, handover.AnnotationVolumeDirectory, found.record)
 	}
-	return m.cfg.States.SetVolumeState(ctx, volume, found.state, found.text())
+	return s.cfg.States.SetVolumeState(ctx, volume, found.state, found.text())
 }
 
 // isFirstUse is for a volume of v0.5.0, which has no record. It is new only if the pod for which it was
@@ -223,15 +187,15 @@ func isFirstUse(volume *corev1.PersistentVolume, pod *corev1.Pod) bool {
 	})
 }
 
-// createLocal makes an empty directory, unless the volume has one.
-func (m *Manager) createLocal(volume *corev1.PersistentVolume, accepted bool) error {
-	path, err := m.LocalPath(volume)
+// create makes an empty directory, unless the volume has one.
+func (s *LocalStore) create(volume *corev1.PersistentVolume, accepted bool) error {
+	path, err := s.Path(volume)
 	if err != nil {
 		return err
 	}
-	m.local.Lock()
-	defer m.local.Unlock()
-	if err := m.checkLocalDirLocked(accepted); err != nil {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := s.checkLocalDirLocked(accepted); err != nil {
 		return err
 	}
 	_, err = os.Lstat(path)
@@ -241,7 +205,7 @@ func (m *Manager) createLocal(volume *corev1.PersistentVolume, accepted bool) er
 	if err != nil {
 		return err
 	}
-	return errors.Join(syncPath(m.cfg.LocalDir, unix.Fsync), syncPath(filepath.Dir(m.cfg.LocalDir), unix.Fsync))
+	return errors.Join(syncPath(s.cfg.LocalDir, unix.Fsync), syncPath(filepath.Dir(s.cfg.LocalDir), unix.Fsync))
 }
 
 // makeWritableDir ends in a rename, so that a crash leaves no volume with the wrong mode.
@@ -256,13 +220,13 @@ func makeWritableDir(path string) error {
 	return os.Rename(partial, path)
 }
 
-// IsEmptyLocal reports whether a local volume provably has no files. An empty directory in its place proves nothing.
-func (m *Manager) IsEmptyLocal(volume *corev1.PersistentVolume) bool {
-	path, err := m.LocalPath(volume)
+// IsEmpty reports whether a local volume provably has no files. An empty directory in its place proves nothing.
+func (s *LocalStore) IsEmpty(volume *corev1.PersistentVolume) bool {
+	path, err := s.Path(volume)
 	if err != nil || !isEmptyDir(path) || handover.VolumeStateOf(volume.Annotations) != handover.VolumeCreated {
 		return false
 	}
-	found, err := m.inspectLocal(volume)
+	found, err := s.inspect(volume)
 	return err == nil && found.state == handover.VolumeCreated
 }
 

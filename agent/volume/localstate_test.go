@@ -72,7 +72,7 @@ func (f *localFixture) accept() {
 
 func (f *localFixture) wantState(want handover.VolumeState) {
 	f.t.Helper()
-	allSucceed(f.t, f.SyncLocal(f.t.Context(), f.volume))
+	allSucceed(f.t, f.local.Sync(f.t.Context(), f.volume))
 	if got := handover.VolumeStateOf(f.volume.Annotations); got != want {
 		f.t.Fatalf("the state is %q, want %q", got, want)
 	}
@@ -129,7 +129,7 @@ func TestMissingVolumeOfAnEarlierRelease(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			f := newLocalFixture(t, "")
 			c.prepare(f)
-			allSucceed(t, f.SyncLocal(t.Context(), f.volume))
+			allSucceed(t, f.local.Sync(t.Context(), f.volume))
 			f.start(c.want)
 		})
 	}
@@ -181,8 +181,8 @@ func TestHiddenOriginal(t *testing.T) {
 	})
 	t.Run("no backup of the copy", func(t *testing.T) {
 		f := hideOriginal(t)
-		if _, err := f.FindLocal(f.volume); !errors.Is(err, errDiverged) {
-			t.Errorf("FindLocal = %v, want %v", err, errDiverged)
+		if _, err := f.local.Find(f.volume); !errors.Is(err, errDiverged) {
+			t.Errorf("Find = %v, want %v", err, errDiverged)
 		}
 	})
 	t.Run("a pod of an earlier release, and a reboot", func(t *testing.T) {

@@ -1,9 +1,7 @@
 package volume
 
 import (
-	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -11,7 +9,6 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
-	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/agent/host/mounts"
 	"github.com/shepherd-project/shepherd/api/base/atomicfile"
@@ -46,11 +43,11 @@ func useAt(mount string) (localUse, bool) {
 }
 
 // localLinks returns the uses of one pod, or with "*" those of all pods. Some may not be mounted yet.
-func (m *Manager) localLinks(uid string) (uses []localUse) {
-	links, _ := fs.Glob(os.DirFS(m.cfg.RunDir), uid+"/"+usesDir+"/*") // only a malformed pattern fails
+func (s *LocalStore) localLinks(uid string) (uses []localUse) {
+	links, _ := fs.Glob(os.DirFS(s.cfg.RunDir), uid+"/"+usesDir+"/*") // only a malformed pattern fails
 	for _, name := range links {
 		pod, _, _ := strings.Cut(name, "/")
-		mount := filepath.Join(m.memoryDir(pod), filepath.Base(name))
+		mount := filepath.Join(s.cfg.RunDir, pod, filepath.Base(name))
 		if volume, err := os.Readlink(useLink(mount)); err == nil {
 			uses = append(uses, localUse{volume, mount})
 		}
@@ -59,65 +56,43 @@ func (m *Manager) localLinks(uid string) (uses []localUse) {
 }
 
 // localUses is localLinks for those that are mounted.
-func (m *Manager) localUses(uid string) []localUse {
-	return slices.DeleteFunc(m.localLinks(uid), func(u localUse) bool { return !isMount(u.mount) })
+func (s *LocalStore) localUses(uid string) []localUse {
+	return slices.DeleteFunc(s.localLinks(uid), func(u localUse) bool { return !isMount(u.mount) })
 }
 
-func (m *Manager) usesOf(volume string) []localUse {
-	return slices.DeleteFunc(m.localLinks("*"), func(u localUse) bool { return u.volume != volume || !isMount(u.mount) })
+func (s *LocalStore) usesOf(volume string) []localUse {
+	return slices.DeleteFunc(s.localLinks("*"), func(u localUse) bool { return u.volume != volume || !isMount(u.mount) })
 }
 
 // isClaimed reports whether a pod has a mount of the volume, or is about to get one.
-func (m *Manager) isClaimed(volume string) bool {
-	return slices.ContainsFunc(m.localLinks("*"), func(u localUse) bool { return u.volume == volume })
-}
-
-// SharesLocal reports whether a pod needs a local or a replicated volume that another pod has mounted.
-func (m *Manager) SharesLocal(ctx context.Context, pod *corev1.Pod, otherUID string) (bool, error) {
-	used := m.cfg.Replicas.UsedBy(otherUID)
-	for _, use := range m.localUses(otherUID) {
-		used = append(used, use.volume)
-	}
-	for i := range pod.Spec.Volumes {
-		v := &pod.Spec.Volumes[i]
-		if len(used) == 0 || v.PersistentVolumeClaim == nil {
-			continue
-		}
-		_, needed, err := m.volumeOf(ctx, pod, v)
-		if err != nil {
-			return false, err
-		}
-		if slices.Contains(used, needed.Name) {
-			return true, nil
-		}
-	}
-	return false, nil
+func (s *LocalStore) isClaimed(volume string) bool {
+	return slices.ContainsFunc(s.localLinks("*"), func(u localUse) bool { return u.volume == volume })
 }
 
 // adoptUses checks the pods that run already. Those of v0.5.0 have no links, but the mount table names
 // their directories.
-func (m *Manager) adoptUses() error {
-	all, err := mounts.Below(m.cfg.RunDir)
+func (s *LocalStore) adoptUses() error {
+	all, err := mounts.Below(s.cfg.RunDir)
 	if err != nil {
 		return err
 	}
-	runDir := mounts.Resolve(m.cfg.RunDir)
+	runDir := mounts.Resolve(s.cfg.RunDir)
 	for _, mount := range all {
 		volume := filepath.Base(strings.TrimSuffix(mount.Root, "//deleted"))
 		if filepath.Dir(filepath.Dir(mount.Point)) != runDir || !strings.HasPrefix(volume, "pvc-") {
 			continue
 		}
-		_, absent := os.Lstat(filepath.Join(m.cfg.LocalDir, volume))
-		if absent == nil || strings.Contains(mount.Root, "/"+filepath.Base(m.cfg.LocalDir)+"/"+volume) {
+		_, absent := os.Lstat(filepath.Join(s.cfg.LocalDir, volume))
+		if absent == nil || strings.Contains(mount.Root, "/"+filepath.Base(s.cfg.LocalDir)+"/"+volume) {
 			err = errors.Join(err, localUse{volume, mount.Point}.record())
 		}
 	}
-	return errors.Join(err, m.adoptUsesByInode(runDir), m.keepOriginals("*"))
+	return errors.Join(err, s.adoptUsesByInode(runDir), s.keepOriginals("*"))
 }
 
 // adoptUsesByInode finds the pods of a volume that has a disk of its own, where its directory has another name.
-func (m *Manager) adoptUsesByInode(runDir string) error {
-	volumes, err := os.ReadDir(m.cfg.LocalDir)
+func (s *LocalStore) adoptUsesByInode(runDir string) error {
+	volumes, err := os.ReadDir(s.cfg.LocalDir)
 	if isAbsent(err) {
 		return nil
 	}
@@ -126,7 +101,7 @@ func (m *Manager) adoptUsesByInode(runDir string) error {
 		if checkName(name) != nil {
 			continue
 		}
-		showing, failed := mounts.Showing(filepath.Join(m.cfg.LocalDir, name), m.cfg.RunDir)
+		showing, failed := mounts.Showing(filepath.Join(s.cfg.LocalDir, name), s.cfg.RunDir)
 		if !isAbsent(failed) {
 			err = errors.Join(err, failed)
 		}
@@ -140,44 +115,44 @@ func (m *Manager) adoptUsesByInode(runDir string) error {
 }
 
 // keepOriginals is keepOriginalLocked for the mounts of one pod, or with "*" those of all pods.
-func (m *Manager) keepOriginals(uid string) (err error) {
-	for _, use := range m.localUses(uid) {
-		m.local.Lock()
-		err = errors.Join(err, m.keepOriginalLocked(use))
-		m.local.Unlock()
+func (s *LocalStore) keepOriginals(uid string) (err error) {
+	for _, use := range s.localUses(uid) {
+		s.mu.Lock()
+		err = errors.Join(err, s.keepOriginalLocked(use))
+		s.mu.Unlock()
 	}
 	return err
 }
 
 // keepOriginalLocked does nothing unless another directory has the path of the mounted one.
-func (m *Manager) keepOriginalLocked(use localUse) error {
-	path := filepath.Join(m.cfg.LocalDir, use.volume)
+func (s *LocalStore) keepOriginalLocked(use localUse) error {
+	path := filepath.Join(s.cfg.LocalDir, use.volume)
 	if _, err := os.Stat(path); isAbsent(err) || isSameDir(path, use.mount) {
 		return nil
 	}
-	if kept := m.originalPath(use.volume); !isMount(kept) && !isDeleted(use.mount) {
+	if kept := s.originalPath(use.volume); !isMount(kept) && !isDeleted(use.mount) {
 		if err := bind(use.mount, kept); err != nil {
 			return err
 		}
 	}
-	m.warnOfStamp(use.volume, m.unstampClone(use, path))
-	if _, err := os.Lstat(m.markPath(use.volume)); !isAbsent(err) {
+	s.warnOfStamp(use.volume, s.unstampClone(use, path))
+	if _, err := os.Lstat(s.markPath(use.volume)); !isAbsent(err) {
 		return err
 	}
 	// The mark is empty, so that it fits on a full disk.
-	return atomicfile.Save(m.markPath(use.volume), nil, 0o600)
+	return atomicfile.Save(s.markPath(use.volume), nil, 0o600)
 }
 
 // addUsesLocked adds what the mounts of pods say about a directory.
-func (m *Manager) addUsesLocked(in *inspection) error {
-	kept := m.originalPath(in.volume)
+func (s *LocalStore) addUsesLocked(in *inspection) error {
+	kept := s.originalPath(in.volume)
 	if isSameDir(in.path, kept) { // the original is back
-		if err := m.forgetOriginal(in.volume); err != nil {
+		if err := s.forgetOriginal(in.volume); err != nil {
 			return err
 		}
 	}
-	for _, use := range m.usesOf(in.volume) {
-		if err := m.keepOriginalLocked(use); err != nil {
+	for _, use := range s.usesOf(in.volume) {
+		if err := s.keepOriginalLocked(use); err != nil {
 			return err
 		}
 		if isSameDir(in.path, use.mount) {
@@ -186,9 +161,9 @@ func (m *Manager) addUsesLocked(in *inspection) error {
 			in.facts.OtherInUse = true
 		}
 	}
-	in.facts.Claimed = m.isClaimed(in.volume)
+	in.facts.Claimed = s.isClaimed(in.volume)
 	in.facts.OtherKept = isMount(kept) && !isDeleted(kept)
-	_, err := os.Lstat(m.markPath(in.volume))
+	_, err := os.Lstat(s.markPath(in.volume))
 	in.facts.Marked = err == nil
 	if isAbsent(err) {
 		return nil
@@ -197,13 +172,13 @@ func (m *Manager) addUsesLocked(in *inspection) error {
 }
 
 // forgetOriginal leaves the original's files where they are.
-func (m *Manager) forgetOriginal(volume string) error {
-	if kept := m.originalPath(volume); isMount(kept) {
+func (s *LocalStore) forgetOriginal(volume string) error {
+	if kept := s.originalPath(volume); isMount(kept) {
 		if err := unmountBelow(kept); err != nil {
 			return err
 		}
 	}
-	for _, path := range []string{m.originalPath(volume), m.markPath(volume)} {
+	for _, path := range []string{s.originalPath(volume), s.markPath(volume)} {
 		if err := removeIfPresent(path); err != nil {
 			return err
 		}
@@ -219,49 +194,15 @@ func removeIfPresent(path string) error {
 	return os.Remove(path)
 }
 
-func (m *Manager) originalsDir() string { return m.cfg.RunDir + "-originals" }
+func (s *LocalStore) originalsDir() string { return s.cfg.RunDir + "-originals" }
 
-func (m *Manager) originalPath(volume string) string { return filepath.Join(m.originalsDir(), volume) }
+func (s *LocalStore) originalPath(volume string) string {
+	return filepath.Join(s.originalsDir(), volume)
+}
 
 // markPath is beside the copy, so the mark goes when the copy's disk is unmounted.
-func (m *Manager) markPath(volume string) string {
-	return filepath.Join(m.cfg.LocalDir, ".diverged", volume)
-}
-
-// dropStaleUse removes a stopped pod's mount of a directory that is no longer the volume, or was sealed for a
-// shutdown. It reports whether it did.
-func (m *Manager) dropStaleUse(pod *corev1.Pod, mount string) (bool, error) {
-	use, found := useAt(mount)
-	if !found {
-		return false, nil
-	}
-	if isSameDir(mount, filepath.Join(m.cfg.LocalDir, use.volume)) {
-		if sealed, err := m.isSealed(use); err != nil || !sealed {
-			return false, err
-		}
-	}
-	if err := m.endUse(use); err != nil {
-		return false, err
-	}
-	if err := m.Revoke(string(pod.UID), use.volume, []string{filepath.Base(mount)}); err != nil {
-		return false, errors.Join(err, use.record()) // the next attempt must find the mount again
-	}
-	return true, nil
-}
-
-// CheckRunning fails if the directory of one of the pod's local volumes was deleted. The pod must stop,
-// because whatever it writes to its open files is lost.
-func (m *Manager) CheckRunning(pod *corev1.Pod) error {
-	for i := range pod.Spec.Volumes {
-		v := &pod.Spec.Volumes[i]
-		if ClaimName(pod, v) == "" {
-			continue
-		}
-		if use, found := useAt(m.path(pod, v)); found && isDeleted(use.mount) {
-			return fmt.Errorf("the directory of volume %s was deleted", use.volume)
-		}
-	}
-	return nil
+func (s *LocalStore) markPath(volume string) string {
+	return filepath.Join(s.cfg.LocalDir, ".diverged", volume)
 }
 
 func isSameDir(a, b string) bool {

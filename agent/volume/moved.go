@@ -42,22 +42,22 @@ func readMovedMark(localDir, volume string) (*movedMark, error) {
 	return &movedMark{move, to.Node, to.Volume}, nil
 }
 
-// MarkMoved waits until no pod has a source of a move, and keeps all later ones off it. It returns what FindLocal does.
-func (m *Manager) MarkMoved(ctx context.Context, volume *corev1.PersistentVolume, target string) (string, error) {
+// MarkMoved waits until no pod has a source of a move, and keeps all later ones off it. It returns what Find does.
+func (s *LocalStore) MarkMoved(ctx context.Context, volume *corev1.PersistentVolume, target string) (string, error) {
 	move := volumemove.Of(volume)
 	if !move.BlocksPods() {
 		return "", fmt.Errorf("the move of volume %s is not in its last pass", volume.Name)
 	}
-	if _, err := m.FindLocal(volume); err != nil {
+	if _, err := s.Find(volume); err != nil {
 		return "", err
 	}
 	for {
-		marked, err := m.markIfUnclaimed(volume.Name, movedMark{move.ID, move.To, target})
+		marked, err := s.markIfUnclaimed(volume.Name, movedMark{move.ID, move.To, target})
 		if err != nil {
 			return "", fmt.Errorf("mark volume %s as moved: %w", volume.Name, err)
 		}
 		if marked {
-			return m.findEnded(ctx, volume.Name)
+			return s.findEnded(ctx, volume.Name)
 		}
 		if !loop.Sleep(ctx, unusedInterval/10) {
 			return "", ctx.Err()
@@ -66,30 +66,30 @@ func (m *Manager) MarkMoved(ctx context.Context, volume *corev1.PersistentVolume
 }
 
 // findEnded records the end of the last use first. Its stamp would otherwise change the directory during the last pass.
-func (m *Manager) findEnded(ctx context.Context, name string) (string, error) {
-	volume, err := m.cfg.Claims.Volume(ctx, name)
+func (s *LocalStore) findEnded(ctx context.Context, name string) (string, error) {
+	volume, err := s.cfg.Claims.Volume(ctx, name)
 	if err != nil {
 		return "", err
 	}
-	if _, err := m.settleLocal(ctx, volume, nil); err != nil {
+	if _, err := s.settle(ctx, volume, nil); err != nil {
 		return "", err
 	}
-	return m.FindUnused(ctx, volume)
+	return s.FindUnused(ctx, volume)
 }
 
-func (m *Manager) markIfUnclaimed(volume string, mark movedMark) (bool, error) {
-	m.local.Lock()
-	defer m.local.Unlock()
-	if m.isClaimed(volume) {
+func (s *LocalStore) markIfUnclaimed(volume string, mark movedMark) (bool, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.isClaimed(volume) {
 		return false, nil
 	}
-	present, err := readMovedMark(m.cfg.LocalDir, volume)
+	present, err := readMovedMark(s.cfg.LocalDir, volume)
 	switch {
 	case err != nil:
 	case present == nil:
-		err = os.Symlink(mark.move+" "+mark.node+" "+mark.volume, movedMarkPath(m.cfg.LocalDir, volume))
+		err = os.Symlink(mark.move+" "+mark.node+" "+mark.volume, movedMarkPath(s.cfg.LocalDir, volume))
 		if errors.Is(err, unix.ENOSPC) { // a short link needs no block
-			err = os.Symlink(mark.move, movedMarkPath(m.cfg.LocalDir, volume))
+			err = os.Symlink(mark.move, movedMarkPath(s.cfg.LocalDir, volume))
 		}
 	case present.move != mark.move:
 		err = errors.New("it has the mark of another move")
@@ -97,13 +97,13 @@ func (m *Manager) markIfUnclaimed(volume string, mark movedMark) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	return true, syncPath(m.cfg.LocalDir, unix.Fsync)
+	return true, syncPath(s.cfg.LocalDir, unix.Fsync)
 }
 
 // judgeMovedLocked refuses a usable directory if it has the mark of a move that may have finished. It
 // leaves the verdict alone, so that the refusal ends with the mark.
-func (m *Manager) judgeMovedLocked(in *inspection, volume *corev1.PersistentVolume) error {
-	mark, err := readMovedMark(m.cfg.LocalDir, in.volume)
+func (s *LocalStore) judgeMovedLocked(in *inspection, volume *corev1.PersistentVolume) error {
+	mark, err := readMovedMark(s.cfg.LocalDir, in.volume)
 	if err != nil || mark == nil || in.problem != nil {
 		return err
 	}
@@ -112,7 +112,7 @@ func (m *Manager) judgeMovedLocked(in *inspection, volume *corev1.PersistentVolu
 	case move.InFlight() && move.ID == mark.move:
 		return nil // checkNotMovedLocked keeps pods off it
 	case move != nil && move.Abandoned == mark.move, in.facts.Accepted:
-		return m.removeMovedMark(in.volume)
+		return s.removeMovedMark(in.volume)
 	}
 	place := volumemove.Place{Node: mark.node, Volume: mark.volume}
 	in.state = handover.VolumeDiverged
@@ -121,8 +121,8 @@ func (m *Manager) judgeMovedLocked(in *inspection, volume *corev1.PersistentVolu
 }
 
 // checkNotMovedLocked must precede each start of a pod.
-func (m *Manager) checkNotMovedLocked(volume string) error {
-	mark, err := readMovedMark(m.cfg.LocalDir, volume)
+func (s *LocalStore) checkNotMovedLocked(volume string) error {
+	mark, err := readMovedMark(s.cfg.LocalDir, volume)
 	if mark != nil {
 		return fmt.Errorf("volume %s is being moved to another node", volume)
 	}
@@ -130,13 +130,13 @@ func (m *Manager) checkNotMovedLocked(volume string) error {
 }
 
 // removeMovedMark syncs, because a mark that returned after a power cut would stop the volume's pods.
-func (m *Manager) removeMovedMark(volume string) error {
-	path := movedMarkPath(m.cfg.LocalDir, volume)
+func (s *LocalStore) removeMovedMark(volume string) error {
+	path := movedMarkPath(s.cfg.LocalDir, volume)
 	if _, err := os.Lstat(path); isAbsent(err) {
 		return nil
 	}
 	if err := os.Remove(path); err != nil {
 		return err
 	}
-	return syncPath(m.cfg.LocalDir, unix.Fsync)
+	return syncPath(s.cfg.LocalDir, unix.Fsync)
 }

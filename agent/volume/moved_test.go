@@ -31,11 +31,11 @@ func markedMachine(t *testing.T) (*machine, map[string]string) {
 
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := m.MarkMoved(ended, m.volume, "pvc-2"); !errors.Is(err, context.Canceled) {
+	if _, err := m.local.MarkMoved(ended, m.volume, "pvc-2"); !errors.Is(err, context.Canceled) {
 		t.Fatalf("a volume in use was marked: %v", err)
 	}
 	m.stop()
-	_, err := m.MarkMoved(t.Context(), m.volume, "pvc-2")
+	_, err := m.local.MarkMoved(t.Context(), m.volume, "pvc-2")
 	allSucceed(t, err)
 	return m, before
 }
@@ -48,7 +48,7 @@ func TestNoPodStartsDuringTheLastPass(t *testing.T) {
 	if err := m.Setup(t.Context(), m.pod, Info{}); err == nil || !strings.Contains(err.Error(), "is being moved") {
 		t.Fatalf("the pod starts: %v", err)
 	}
-	_, err := m.MarkMoved(t.Context(), m.volume, "pvc-2")
+	_, err := m.local.MarkMoved(t.Context(), m.volume, "pvc-2")
 	allSucceed(t, err)
 }
 
@@ -92,7 +92,7 @@ func TestOriginalWaitsForAnOperator(t *testing.T) {
 
 func TestRemovalOfAnOriginalLeavesNothing(t *testing.T) {
 	m, _ := markedMachine(t)
-	allSucceed(t, m.RemoveLocal(t.Context(), m.volume))
+	allSucceed(t, m.local.Remove(t.Context(), m.volume))
 	if left := m.sh(`ls -A "$1"`, localPath); strings.Contains(left, "pvc-1") {
 		t.Errorf("these are left: %s", left)
 	}
@@ -104,14 +104,14 @@ func TestIncomingVolume(t *testing.T) {
 	m.startAgent()
 	receive := func() {
 		t.Helper()
-		path, err := m.Incoming(m.volume)
+		path, err := m.local.Incoming(m.volume)
 		allSucceed(t, err, os.MkdirAll(filepath.Join(path, "db"), 0o777))
 		m.rows = "row\n"
 		allSucceed(t, os.WriteFile(filepath.Join(path, "db", "table"), []byte(m.rows), 0o666))
 	}
 	wantNothing := func() {
 		t.Helper()
-		if m.Arrive(m.volume) == nil {
+		if m.local.Arrive(m.volume) == nil {
 			t.Fatal("the copy has arrived")
 		}
 		allSucceed(t, tree.Sweep(t.Context(), m.cfg.LocalDir))
@@ -120,27 +120,27 @@ func TestIncomingVolume(t *testing.T) {
 		}
 	}
 	receive()
-	allSucceed(t, m.RemoveLocal(t.Context(), m.volume))
+	allSucceed(t, m.local.Remove(t.Context(), m.volume))
 	wantNothing()
 	receive()
-	allSucceed(t, m.AbandonIncoming(nil))
+	allSucceed(t, m.local.AbandonIncoming(nil))
 	wantNothing()
 
 	receive()
 	m.startAgent()
-	allSucceed(t, m.AbandonIncoming([]string{m.volume.Name}))
+	allSucceed(t, m.local.AbandonIncoming([]string{m.volume.Name}))
 	m.wantState("")
 
 	// A directory that somebody else has made is no copy.
 	allSucceed(t, os.Mkdir(m.dir, 0o777))
-	if verified, err := m.IsVerified(m.volume); verified || err != nil || !errors.Is(m.Arrive(m.volume), os.ErrExist) {
+	if verified, err := m.local.IsVerified(m.volume); verified || err != nil || !errors.Is(m.local.Arrive(m.volume), os.ErrExist) {
 		t.Fatalf("an empty directory passes for the copy: %v", err)
 	}
-	allSucceed(t, os.Remove(m.dir), m.MarkVerified(m.volume))
-	if verified, err := m.IsVerified(m.volume); !verified {
+	allSucceed(t, os.Remove(m.dir), m.local.MarkVerified(m.volume))
+	if verified, err := m.local.IsVerified(m.volume); !verified {
 		t.Fatalf("the copy is not verified: %v", err)
 	}
-	allSucceed(t, m.Arrive(m.volume), m.Arrive(m.volume), m.AbandonIncoming(nil))
+	allSucceed(t, m.local.Arrive(m.volume), m.local.Arrive(m.volume), m.local.AbandonIncoming(nil))
 	m.wantState(handover.VolumeCreated)
 	m.wantRows()
 }

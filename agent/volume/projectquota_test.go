@@ -50,7 +50,7 @@ func TestSizeIsEnforced(t *testing.T) {
 		large := 2 << 20
 		if name == "restored" { // what a backup has brought counts too
 			large = 400 << 10
-			allSucceed(t, m.FillLocal(t.Context(), v, func(dir string) (string, error) {
+			allSucceed(t, m.local.Fill(t.Context(), v, func(dir string) (string, error) {
 				dir += "/data"
 				return dir, errors.Join(os.Mkdir(dir, 0o700), os.Chmod(dir, 0o777), os.WriteFile(dir+"/old", make([]byte, large), 0o600))
 			}))
@@ -77,7 +77,7 @@ func TestSizeIsEnforced(t *testing.T) {
 		}
 		grown := v.DeepCopy()
 		grown.Spec.Capacity = corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("3Mi")}
-		allSucceed(t, m.GrowLocal(grown), m.GrowLocal(v)) // an outdated cache takes nothing back
+		allSucceed(t, m.local.Grow(grown), m.local.Grow(v)) // an outdated cache takes nothing back
 		if out, err := writeAsUser(t, filepath.Join(path, "large"), large); err != nil {
 			t.Errorf("%s: write within the raised quota: %v: %s", name, err, out)
 		}

@@ -24,7 +24,6 @@ import (
 	"github.com/shepherd-project/shepherd/agent/host/tree"
 	"github.com/shepherd-project/shepherd/agent/volume/csi"
 	"github.com/shepherd-project/shepherd/agent/volume/replicas"
-	"github.com/shepherd-project/shepherd/agent/volume/volumedir"
 	"github.com/shepherd-project/shepherd/api/base/datadir"
 )
 
@@ -100,17 +99,13 @@ type Config struct {
 type Manager struct {
 	cfg     Config
 	metrics *metrics
-	local   sync.Mutex // held while a volume in LocalDir is made
-	waiting sync.Map   // paths of mounts that the kernel waits for
-	shares  sync.Map   // *input.Guard by path, while a call is in flight; see onShare
-	held    sync.Map   // UIDs of pods, see exclusively
-	podDirs sync.Map   // *podDir by UID
+	local   *LocalStore
+	waiting sync.Map // paths of mounts that the kernel waits for
+	shares  sync.Map // *input.Guard by path, while a call is in flight; see onShare
+	held    sync.Map // UIDs of pods, see exclusively
+	podDirs sync.Map // *podDir by UID
 	// heldClaims has an error by claim; see HoldClaim.
 	heldClaims sync.Map
-
-	// local guards these two, which are by volume.
-	atStart map[string]volumedir.Found // see localrefusal.go
-	overdue map[string]bool            // see RenewLocal
 }
 
 // New returns a manager; no volume is made before Setup.
@@ -124,15 +119,13 @@ func New(cfg Config) (*Manager, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = hclog.NewNullLogger()
 	}
-	m := &Manager{cfg: cfg, metrics: newMetrics(), atStart: findAtStart(cfg.LocalDir), overdue: map[string]bool{}}
-	if err := m.checkLocalDir(); err != nil {
-		cfg.Logger.Error("pods with local volumes cannot start", "error", err)
-	}
-	if err := m.adoptUses(); err != nil {
-		cfg.Logger.Error("cannot check the local volumes of running pods", "error", err)
-	}
+	m := &Manager{cfg: cfg, metrics: newMetrics()}
+	m.local = openLocalStore(&m.cfg)
 	return m, nil
 }
+
+// Local returns the store of the node's local volumes.
+func (m *Manager) Local() *LocalStore { return m.local }
 
 // Info is what a downward API volume may need besides the pod.
 type Info struct {
@@ -372,7 +365,7 @@ func (m *Manager) remove(ctx context.Context, uid string) error {
 	if err := errors.Join(checkName(uid), m.cfg.Held.Check()); err != nil {
 		return err
 	}
-	if err := m.endUses(uid); err != nil {
+	if err := m.local.endUses(uid); err != nil {
 		return err
 	}
 	errs := []error{m.removePodDir(uid)}
@@ -432,6 +425,6 @@ func (m *Manager) Cleanup(ctx context.Context) error {
 	for _, uid := range uids {
 		errs = append(errs, m.Remove(ctx, uid))
 	}
-	errs = append(errs, m.SealLocal(), m.Sweep(ctx), m.removePluginDir(m.originalsDir()))
+	errs = append(errs, m.local.Seal(), m.Sweep(ctx), m.removePluginDir(m.local.originalsDir()))
 	return errors.Join(errs...)
 }

@@ -42,7 +42,7 @@ type Config struct {
 	Replicated func() []*corev1.PersistentVolume
 	// Mounted is podsync.Manager.ClaimSpace.
 	Mounted func() (map[types.NamespacedName]*volume.Space, error)
-	// LocalVolumes is localvolume.Manager.All, and LocalPath is volume.Manager.LocalPath.
+	// LocalVolumes is localvolume.Manager.All, and LocalPath is volume.LocalStore.Path.
 	LocalVolumes func() []*corev1.PersistentVolume
 	LocalPath    func(*corev1.PersistentVolume) (string, error)
 	Logger       hclog.Logger

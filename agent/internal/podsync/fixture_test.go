@@ -75,7 +75,7 @@ func (n *node) start(dir string) {
 	must(err)
 	source := podsource.NewStore(revisions)
 	n.problems, n.pressure, n.starts = problem.NewSet(), &nodestatus.Pressure{}, podstatus.NewStartHistogram()
-	n.local = localvolume.New(localvolume.Config{Client: client, Volumes: volumes, Logger: log})
+	n.local = localvolume.New(localvolume.Config{Client: client, Volumes: volumes.Local(), Logger: log})
 	plugged, err := devices.New(devices.Config{RecordDir: filepath.Join(dir, "devices"), Pods: source.Snapshot, OnChange: registry.WakeAll, Logger: log})
 	must(err)
 	deleted := deletedpods.Open(deletedpods.Config{Dir: filepath.Join(dir, "deleted"), Logs: n.runtime, Now: time.Now, Logger: log})

@@ -30,7 +30,7 @@ func (n *node) onDisk(name string, bytes int) (*corev1.PersistentVolume, string)
 	v.Spec.Capacity = corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("1Mi")}
 	v.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimDelete
 	v.Status.Phase = corev1.VolumeBound
-	path, err := n.cfg.Volumes.LocalPath(v)
+	path, err := n.cfg.Volumes.Local().Path(v)
 	if err == nil {
 		err = os.MkdirAll(path, 0o700)
 	}

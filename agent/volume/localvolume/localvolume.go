@@ -40,7 +40,7 @@ const (
 type Config struct {
 	NodeName string
 	Client   *apiclient.Client
-	Volumes  *volume.Manager
+	Volumes  *volume.LocalStore
 	// RunReflector is nodewatch.Watcher.RunReflector.
 	RunReflector func(ctx context.Context, name string, r *listwatch.Reflector)
 	// Changed are kicked after each change of the cache.
@@ -71,7 +71,7 @@ func (l *Manager) Run(ctx context.Context) {
 	g.Go("volume watch", func(ctx context.Context) { l.cfg.RunReflector(ctx, "volume watch", l.Reflector()) })
 	// One loop does both, so that no directory is created after its removal.
 	g.Every("local volumes", checkInterval, l.kick, func(ctx context.Context) {
-		l.syncStates(ctx, l.cfg.Volumes.SyncLocal)
+		l.syncStates(ctx, l.cfg.Volumes.Sync)
 		l.raiseQuotas()
 		l.Reclaim(ctx)
 		if err := l.cfg.Volumes.NoteUses(); err != nil {
@@ -159,11 +159,11 @@ func (l *Manager) Find(name string) *corev1.PersistentVolume {
 	return l.known[name]
 }
 
-// Renew reports on the volumes a last time, after Run has returned. See volume.Manager.RenewLocal.
+// Renew reports on the volumes a last time, after Run has returned. See volume.LocalStore.Renew.
 func (l *Manager) Renew() {
 	ctx, cancel := context.WithTimeout(context.Background(), renewTimeout)
 	defer cancel()
-	l.syncStates(ctx, l.cfg.Volumes.RenewLocal)
+	l.syncStates(ctx, l.cfg.Volumes.Renew)
 	if ctx.Err() != nil {
 		l.logger.Warn("cannot renew the records of the local volumes, because the servers have not responded in time")
 	}
@@ -175,7 +175,7 @@ func (l *Manager) syncStates(ctx context.Context, report func(context.Context, *
 		if ctx.Err() != nil {
 			return
 		}
-		_, foreign := l.cfg.Volumes.LocalPath(v)
+		_, foreign := l.cfg.Volumes.Path(v)
 		released := v.DeletionTimestamp != nil && !slices.Contains(v.Finalizers, finalizerInUse)
 		converting := v.Annotations[replica.AnnotationConvert] != "" // any change would start its copy again
 		if foreign != nil || released || converting {
@@ -191,10 +191,10 @@ func (l *Manager) syncStates(ctx context.Context, report func(context.Context, *
 // raiseQuotas follows the sizes of the volumes.
 func (l *Manager) raiseQuotas() {
 	for _, v := range l.All() {
-		if _, foreign := l.cfg.Volumes.LocalPath(v); foreign != nil {
+		if _, foreign := l.cfg.Volumes.Path(v); foreign != nil {
 			continue
 		}
-		if err := l.cfg.Volumes.GrowLocal(v); err != nil {
+		if err := l.cfg.Volumes.Grow(v); err != nil {
 			l.logger.Warn("cannot raise the quota of a volume to its size, retrying", "volume", v.Name, "error", err)
 		}
 	}
@@ -206,7 +206,7 @@ func (l *Manager) Reclaim(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		if deletedvolume.Is(v) && l.cfg.Volumes.IsEmptyLocal(v) {
+		if deletedvolume.Is(v) && l.cfg.Volumes.IsEmpty(v) {
 			if err := l.cfg.Client.Objects().DeleteVolume(ctx, v); err != nil && ctx.Err() == nil {
 				l.logger.Debug("cannot delete the empty volume of a deleted claim, retrying", "volume", v.Name, "error", err)
 			}
@@ -215,7 +215,7 @@ func (l *Manager) Reclaim(ctx context.Context) {
 			slices.Contains(v.Finalizers, finalizerInUse) || !slices.Contains(v.Finalizers, wire.FinalizerLocalData) {
 			continue
 		}
-		err := l.cfg.Volumes.RemoveLocal(ctx, v)
+		err := l.cfg.Volumes.Remove(ctx, v)
 		if err == nil {
 			err = l.removeFinalizer(ctx, v)
 		}
@@ -254,7 +254,7 @@ type Claim struct {
 // Claims returns those of the bound volumes. It leaves out an administrator's own directories.
 func (l *Manager) Claims() (claims []Claim) {
 	for _, v := range l.All() {
-		dir, foreign := l.cfg.Volumes.LocalPath(v)
+		dir, foreign := l.cfg.Volumes.Path(v)
 		if ref := v.Spec.ClaimRef; foreign == nil && ref != nil && v.Status.Phase == corev1.VolumeBound {
 			claims = append(claims, Claim{types.NamespacedName{Namespace: ref.Namespace, Name: ref.Name}, dir, v.Spec.Capacity.Storage().Value()})
 		}

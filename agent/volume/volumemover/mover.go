@@ -36,7 +36,7 @@ type Config struct {
 	Known    KnownVolumes
 	// Changed is kicked when Known is first filled, and after each change.
 	Changed <-chan struct{}
-	Volumes *volume.Manager
+	Volumes *volume.LocalStore
 	// Disks is asked for the room of arriving volumes. It may be nil.
 	Disks disks.Owner
 	// Report stores a report in a volume.

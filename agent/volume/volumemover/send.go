@@ -115,7 +115,7 @@ func (s *sender) trees() (trees []treecopy.Volume, err error) {
 		return nil, err
 	}
 	for _, v := range volumes {
-		path, err := s.cfg.Volumes.FindLocal(v)
+		path, err := s.cfg.Volumes.Find(v)
 		if err != nil {
 			return nil, err
 		}

@@ -187,7 +187,7 @@ func (t *task) resolve(ctx context.Context, dir string) (volumes []*staged, err 
 		}
 		s := &staged{Volume: v, dir: filepath.Join(dir, strconv.Itoa(i))}
 		if !replica.Is(pv) {
-			s.source, err = t.cfg.Volumes.FindLocal(pv)
+			s.source, err = t.cfg.Volumes.Find(pv)
 		}
 		if errors.Is(err, fs.ErrNotExist) { // an empty backup would displace those with the data
 			return nil, fmt.Errorf("claim %s/%s has no directory on this node: start a pod that uses it, or restore it if its data was lost", v.Namespace, v.Claim)

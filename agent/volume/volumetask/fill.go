@@ -29,7 +29,7 @@ func (t *task) fillVolume(ctx context.Context, v volumebackup.Volume) error {
 	if err != nil {
 		return err
 	}
-	return t.cfg.Volumes.FillLocal(ctx, pv, func(dir string) (string, error) {
+	return t.cfg.Volumes.Fill(ctx, pv, func(dir string) (string, error) {
 		t.setProgress("downloading", 0, v.Bytes)
 		job, err := t.job(v, dir, dir, func(done, _ int64) { t.setProgress("downloading", min(done, v.Bytes), v.Bytes) })
 		if err != nil {

@@ -147,10 +147,13 @@ func (m *machine) newRunner() (*Runner, error) {
 		volume.Tokens
 	}
 	volumes, err := volume.New(volume.Config{DataDir: m.LocalDir + "-pods", RunDir: m.LocalDir + "-run", LocalDir: m.LocalDir, Objects: unused, Claims: unused, Tokens: unused})
+	if err != nil {
+		return nil, err
+	}
 	return New(Config{
-		LocalDir: m.LocalDir, Transport: m, Relay: m, Known: anyVolume{m}, Volumes: volumes, Runtime: m, Pods: m, Disks: m.disks,
+		LocalDir: m.LocalDir, Transport: m, Relay: m, Known: anyVolume{m}, Volumes: volumes.Local(), Runtime: m, Pods: m, Disks: m.disks,
 		Freezer: freezer.Freezer{CgroupRoot: m.Cgroup + "/pods"}, Logger: hclog.NewNullLogger(),
-	}), err
+	}), nil
 }
 
 func (m *machine) runAgent(ctx context.Context) error {

@@ -69,7 +69,7 @@ type Config struct {
 	Transport, Relay http.RoundTripper
 	Known            KnownVolumes
 	KnownChanged     <-chan struct{} // is kicked after each change of Known; may be nil
-	Volumes          *volume.Manager
+	Volumes          *volume.LocalStore
 	Replicas         Replicas    // may be nil
 	Disks            disks.Owner // may be nil
 	Runtime          Runtime
