@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -22,7 +23,8 @@ import (
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
-var moveTools = flag.String("move-tools", "shepherd,rsync,rsync-plain", "what BenchmarkMove compares")
+var moveTools = flag.String("move-tools", "shepherd,rsync,rsync-plain",
+	"what BenchmarkMove compares; an absolute path is this package's test program from another commit")
 
 // workload is a volume of equal files, and a program that rewrites random parts of them.
 type workload struct {
@@ -50,7 +52,7 @@ func BenchmarkMove(b *testing.B) {
 					figures := w.measure(b, tool, from, to)
 					fmt.Printf("%s %s: %.2f\n", w.name, tool, figures.values())
 					for i, value := range figures.values() {
-						unit := tool + "-" + figureNames[i]
+						unit := filepath.Base(tool) + "-" + figureNames[i]
 						samples[unit] = append(samples[unit], value)
 					}
 				}
@@ -81,6 +83,9 @@ func (w workload) create(b *testing.B, dir string) {
 	for file := range w.files {
 		if file%1000 == 0 {
 			must(b, os.MkdirAll(fmt.Sprint(dir, "/", file/1000), 0o755))
+		}
+		if w.size == 0 {
+			must(b, unix.Mknod(w.path(dir, file), unix.S_IFREG|0o600, 0))
 		}
 		for offset := int64(0); offset < w.size; offset += 1 << 20 {
 			must(b, disktest.WriteAt(w.path(dir, file), disktest.Random(int(min(w.size, 1<<20))), offset))
@@ -122,8 +127,11 @@ func (f *figures) values() []float64 {
 func (f *figures) wait(b *testing.B, cmd *exec.Cmd) {
 	must(b, cmd.Wait())
 	f.cpu += cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
-	f.rss = max(f.rss, cmd.ProcessState.SysUsage().(*syscall.Rusage).Maxrss)
+	f.rss = max(f.rss, peakRSS(cmd))
 }
+
+// peakRSS is in KiB.
+func peakRSS(ended *exec.Cmd) int64 { return ended.ProcessState.SysUsage().(*syscall.Rusage).Maxrss }
 
 func syncDisk(b *testing.B, disk string) {
 	dir, err := os.Open(disk)
@@ -146,9 +154,12 @@ func (w workload) measure(b *testing.B, tool, from, to string) *figures {
 		must(b, <-written)
 		start = time.Now()
 	}
-	if tool == "shepherd" {
-		f.runShepherd(b, source, target, &frozen, stopWriter)
-	} else {
+	switch {
+	case tool == "shepherd":
+		f.runShepherd(b, os.Args[0], source, target, &frozen, stopWriter)
+	case filepath.IsAbs(tool):
+		f.runShepherd(b, tool, source, target, &frozen, stopWriter)
+	default:
 		f.runRsync(b, tool, source, target)
 		stopWriter()
 		f.runRsync(b, tool, source, target, "--checksum", "--delete")
@@ -173,8 +184,8 @@ type process struct {
 	say func(string)
 }
 
-func startRole(b *testing.B, args ...string) process {
-	cmd := exec.CommandContext(b.Context(), os.Args[0], append([]string{roleArgument}, args...)...)
+func startRole(b *testing.B, program string, args ...string) process {
+	cmd := exec.CommandContext(b.Context(), program, append([]string{roleArgument}, args...)...)
 	cmd.Stderr = os.Stderr
 	in, errIn := cmd.StdinPipe()
 	out, errOut := cmd.StdoutPipe()
@@ -185,8 +196,12 @@ func startRole(b *testing.B, args ...string) process {
 	}}
 }
 
-func (f *figures) runShepherd(b *testing.B, source, target string, frozen *sync.Mutex, stopWriter func()) {
-	receiver, sender := startRole(b, "receive", target), startRole(b, "send", source)
+// runShepherd returns the processes, which have ended.
+func (f *figures) runShepherd(
+	b *testing.B, program, source, target string, frozen *sync.Mutex, stopWriter func(),
+) (sender, receiver process) {
+	receiver = startRole(b, program, "receive", target)
+	sender = startRole(b, program, "send", source)
 	introduce(receiver, sender)
 	for sender.Scan() {
 		if sender.Text() == "stop" {
@@ -198,6 +213,7 @@ func (f *figures) runShepherd(b *testing.B, source, target string, frozen *sync.
 	}
 	f.wait(b, sender.Cmd)
 	f.wait(b, receiver.Cmd)
+	return sender, receiver
 }
 
 // introduce does what the cluster does for two nodes.

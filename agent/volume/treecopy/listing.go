@@ -2,6 +2,7 @@ package treecopy
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"io"
 	"math"
@@ -117,50 +118,72 @@ func (l *listing) add(r *row) (int64, error) {
 	if n.is(unix.S_IFREG) {
 		l.bytes += n.size
 	}
-	f = f.attributes(n).time(n.atime).version(n.version())
-	l.buffer = f.flag(n.settled).size(n.size).number(n.device).text(n.target)
+	l.buffer = f.storedInode(n)
 	return l.rows.addRow(r.depth, r.name, l.buffer)
 }
 
-// row decodes the present row of a listing.
-func (c *cursor) row() (r row, err error) {
+// readInode decodes the present row of a listing. The results are as in row.
+func (c *cursor) readInode(n *inode) (candidate int64, again bool, err error) {
 	f := c.rest
-	r = row{depth: c.depth, name: c.name, candidate: f.size(), again: f.flag()}
-	if r.again {
-		r.first = f.size()
-		r.inode, err = c.file.inodeAt(r.first)
-		return r, err
+	candidate = f.size()
+	if again = f.flag(); again {
+		return candidate, true, c.file.readInodeAt(f.size(), n)
 	}
-	r.inode, err = f.storedInode()
-	return r, err
+	return candidate, false, f.storedInode(n)
 }
 
-// inodeAt takes the offset of the row with an inode's first name.
-func (s *scratch) inodeAt(offset int64) (inode, error) {
+// readInodeAt takes the offset of the row with an inode's first name.
+func (s *scratch) readInodeAt(offset int64, n *inode) error {
 	c, err := s.cursorAt(offset)
 	if err != nil {
-		return inode{}, err
+		return err
 	}
 	c.rest.size() // the candidate
 	if again := c.rest.flag(); again {
-		return inode{}, errDamagedList
+		return errDamagedList
 	}
-	return c.rest.storedInode()
+	return c.rest.storedInode(n)
 }
 
-func (f *frame) storedInode() (inode, error) {
-	n := f.attributes()
-	n.atime = f.time()
+func (f fields) storedInode(n *inode) fields {
+	f = f.number(uint64(n.mode)).number(uint64(n.uid)).number(uint64(n.gid))
+	f = f.storedTime(n.mtime).storedTime(n.atime).version(n.version())
+	return f.flag(n.settled).size(n.size).number(n.device).text(n.target).xattrs(n.xattrs)
+}
+
+// storedInode decodes in place, because the pause decodes each inode seven times, and an inode is large.
+func (f *frame) storedInode(n *inode) error {
+	n.mode = f.uint32()
+	n.uid = f.uint32()
+	n.gid = f.uint32()
+	n.mtime = f.storedTime()
+	n.atime = f.storedTime()
 	v := f.version()
-	n.id, n.ctime = v.id, v.ctime
+	n.id = v.id
+	n.ctime = v.ctime
 	n.settled = f.flag()
 	n.size = int64(f.number(math.MaxInt64))
 	n.device = f.number(math.MaxUint64)
 	n.target = f.text()
+	n.xattrs = f.xattrs()
 	if f.bad {
-		return inode{}, errDamagedList
+		return errDamagedList
 	}
-	return n, nil
+	return nil
+}
+
+// storedTime is for scratch files. Its fixed size is two bytes more than a frame's time needs, and decodes much faster.
+func (f fields) storedTime(t unix.Timespec) fields {
+	f = binary.LittleEndian.AppendUint64(f, uint64(t.Sec))
+	return binary.LittleEndian.AppendUint32(f, uint32(t.Nsec))
+}
+
+func (f *frame) storedTime() unix.Timespec {
+	data := f.take(8 + 4)
+	if data == nil {
+		return unix.Timespec{}
+	}
+	return unix.Timespec{Sec: int64(binary.LittleEndian.Uint64(data)), Nsec: int64(binary.LittleEndian.Uint32(data[8:]))}
 }
 
 // numberLinks ends a walk. Only then is it known which candidates have a second name in the tree.
@@ -188,11 +211,11 @@ type version struct {
 func (n *inode) version() version { return version{n.id, n.ctime} }
 
 func (f fields) version(v version) fields {
-	return f.number(v.id.device).number(v.id.number).time(v.ctime)
+	return f.number(v.id.device).number(v.id.number).storedTime(v.ctime)
 }
 
 func (f *frame) version() version {
-	return version{inodeID{f.number(math.MaxUint64), f.number(math.MaxUint64)}, f.time()}
+	return version{inodeID{f.number(math.MaxUint64), f.number(math.MaxUint64)}, f.storedTime()}
 }
 
 func (n *inode) is(kind uint32) bool { return n.mode&unix.S_IFMT == kind }
@@ -254,19 +277,20 @@ func join(dir, name string) string {
 }
 
 // take reads the present row of a listing into item, and advances.
-func (l *lister) take(from *listing, c *cursor, dir string, item *listed) (err error) {
-	r, err := c.row()
+func (l *lister) take(from *listing, c *cursor, dir string, item *listed) error {
+	n := &item.inode
+	candidate, again, err := c.readInode(n)
 	if err != nil {
 		return err
 	}
-	*item = listed{inode: r.inode, dir: dir, again: r.again}
-	n := &item.inode
-	item.record = record{depth: r.depth, name: r.name, shape: l.shapeOf(n), attributes: l.attributesOf(n)}
+	item.dir = dir
+	item.again = again
+	item.record = record{depth: c.depth, name: c.name, shape: l.shapeOf(n), attributes: l.attributesOf(n)}
 	if n.is(unix.S_IFREG) {
 		item.size = n.size
 	}
-	if r.candidate != 0 {
-		if item.link, err = from.links.get(r.candidate); err != nil {
+	if candidate != 0 {
+		if item.link, err = from.links.get(candidate); err != nil {
 			return err
 		}
 	}

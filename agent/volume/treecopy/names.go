@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"os"
 	"slices"
 	"strings"
 )
@@ -14,8 +13,6 @@ const (
 	maxNamesMemory = 2 << 20
 	// nameOverhead is what a name takes of that, besides its bytes.
 	nameOverhead = 32
-	// namesPerBatch is how many names are visited together.
-	namesPerBatch = 128
 )
 
 // sortedNames has the names of one directory. A large one gets an external merge sort.
@@ -28,8 +25,13 @@ type sortedNames struct {
 	starts []int64
 }
 
+// nameReader is an open directory.
+type nameReader interface {
+	Readdirnames(n int) ([]string, error)
+}
+
 // readNames reads a whole directory. above is the memory of the names that its ancestors hold.
-func (l *lister) readNames(ctx context.Context, dir *os.File, above int) (*sortedNames, error) {
+func (l *lister) readNames(ctx context.Context, dir nameReader, above int) (*sortedNames, error) {
 	s := &sortedNames{}
 	for ctx.Err() == nil {
 		names, err := dir.Readdirnames(namesPerRead)
@@ -83,11 +85,11 @@ func (s *sortedNames) addRun(space *scratchSpace) error {
 }
 
 // eachBatch visits each name once, although a directory that changes can list one twice.
-func (s *sortedNames) eachBatch(visit func(names []string) error) error {
+func (s *sortedNames) eachBatch(size int, visit func(names []string) error) error {
 	if s.runs != nil {
-		return s.mergeRuns(visit)
+		return s.mergeRuns(size, visit)
 	}
-	for batch := range slices.Chunk(slices.Compact(s.held), namesPerBatch) {
+	for batch := range slices.Chunk(slices.Compact(s.held), size) {
 		if err := visit(batch); err != nil {
 			return err
 		}
@@ -95,7 +97,7 @@ func (s *sortedNames) eachBatch(visit func(names []string) error) error {
 	return nil
 }
 
-func (s *sortedNames) mergeRuns(visit func(names []string) error) error {
+func (s *sortedNames) mergeRuns(size int, visit func(names []string) error) error {
 	var batch []string
 	var queue []*cursor // by their next names, the smallest last
 	enqueue := func(run *cursor) {
@@ -112,7 +114,7 @@ func (s *sortedNames) mergeRuns(visit func(names []string) error) error {
 	for previous := ""; len(queue) > 0; {
 		run := queue[len(queue)-1]
 		queue = queue[:len(queue)-1]
-		if len(batch) == namesPerBatch {
+		if len(batch) == size {
 			if err := visit(batch); err != nil {
 				return err
 			}

@@ -173,7 +173,8 @@ func (r *receiver) list(ctx context.Context, withHashes bool) error {
 	if err := r.target.closeFile(); err != nil {
 		return err
 	}
-	if err := r.walk(ctx, &pass{settled: time.Now().Add(-r.settleTime)}); err != nil {
+	// No frame says whether the pods have stopped, so each walk hurries.
+	if err := r.walk(ctx, &pass{settled: time.Now().Add(-r.settleTime), readers: readers()}); err != nil {
 		return err
 	}
 	for i, s := range r.sources {

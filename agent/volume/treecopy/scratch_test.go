@@ -67,7 +67,7 @@ func TestNamesOfALargeDirectoryAreSorted(t *testing.T) {
 	must(t, err)
 	defer names.close()
 	var got []string
-	must(t, names.eachBatch(func(batch []string) error {
+	must(t, names.eachBatch(100, func(batch []string) error {
 		got = append(got, batch...)
 		return nil
 	}))

@@ -113,7 +113,7 @@ func (s *Sender) Finish(ctx context.Context) (Report, error) {
 		if err := awaitTick(instant); err != nil {
 			return err
 		}
-		if err := s.transfer(ctx, &pass{instant: instant}); err != nil {
+		if err := s.transfer(ctx, &pass{instant: instant, readers: readers()}); err != nil {
 			return err
 		}
 		// Both ends walk again. So the comparison depends on nothing that the session has assumed, and the walk
@@ -121,7 +121,7 @@ func (s *Sender) Finish(ctx context.Context) (Report, error) {
 		if err := s.stream.send(kindList, nil); err != nil {
 			return err
 		}
-		if err := s.walk(ctx, &pass{instant: instant}); err != nil {
+		if err := s.walk(ctx, &pass{instant: instant, readers: readers()}); err != nil {
 			return err
 		}
 		if err := s.verify(); err != nil {

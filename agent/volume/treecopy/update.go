@@ -120,6 +120,21 @@ func (u *update) sendTree(ctx context.Context) error {
 	return err
 }
 
+// remember adds a name to the new ledger. No pass follows the last one, which needs only the paths of hard links.
+func (u *update) remember(item *listed, of version) error {
+	if u.pass.last() && item.link == 0 {
+		return nil
+	}
+	return u.next.add(item, of)
+}
+
+func (u *update) rememberChunk(index int64, hashes []uint64) error {
+	if u.pass.last() {
+		return nil
+	}
+	return u.next.addChunk(index, hashes)
+}
+
 // sendEntries reports whether the pass has added or removed a name, which changes the time of the directory.
 func (u *update) sendEntries(ctx context.Context, dir string, depth int64) (changed bool, err error) {
 	pruned := func(string) error {
@@ -187,7 +202,7 @@ func (u *update) sendEntry(ctx context.Context, item *listed, old *replica) (err
 }
 
 func (u *update) sendLink(item *listed, old *replica) error {
-	if err := u.next.add(item, version{}); err != nil || old != nil {
+	if err := u.remember(item, version{}); err != nil || old != nil {
 		return err
 	}
 	var first replica
@@ -206,7 +221,7 @@ func (u *update) sendOther(ctx context.Context, item *listed, r *replica, isNew 
 			return err
 		}
 	}
-	if err := u.next.add(item, version{}); err != nil || !n.is(unix.S_IFDIR) {
+	if err := u.remember(item, version{}); err != nil || !n.is(unix.S_IFDIR) {
 		return err
 	}
 	changed, err := u.sendEntries(ctx, item.path(), item.depth+1)
@@ -247,7 +262,7 @@ func (u *update) sendFile(ctx context.Context, item *listed, r *replica, isNew b
 
 // keepContent copies the hashes of a replica to the new ledger.
 func (u *update) keepContent(item *listed, r *replica, of version) error {
-	if err := u.next.add(item, of); err != nil {
+	if err := u.remember(item, of); err != nil || u.pass.last() {
 		return err
 	}
 	for {
@@ -255,7 +270,7 @@ func (u *update) keepContent(item *listed, r *replica, of version) error {
 		if c == nil {
 			return err
 		}
-		if err := u.next.addChunk(c.index, c.hashes[:c.count]); err != nil {
+		if err := u.rememberChunk(c.index, c.hashes[:c.count]); err != nil {
 			return err
 		}
 	}
@@ -270,7 +285,7 @@ func (u *update) sendContent(ctx context.Context, file descriptor, item *listed,
 		}
 		of = item.inode.version()
 	}
-	if err := u.next.add(item, of); err != nil {
+	if err := u.remember(item, of); err != nil {
 		return err
 	}
 	indexes, err := u.chunksWithData(ctx, file, r.size)
@@ -296,7 +311,7 @@ func (u *update) sendContent(ctx context.Context, file descriptor, item *listed,
 		if err != nil {
 			return err
 		}
-		if err := u.next.addChunk(c.index, hashes); err != nil {
+		if err := u.rememberChunk(c.index, hashes); err != nil {
 			return err
 		}
 	}

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"sync"
-	"sync/atomic"
 
 	"golang.org/x/sys/unix"
 )
@@ -26,16 +24,17 @@ type walker struct {
 	path []byte
 	// heldNames is the memory of the names that the directories of the path hold.
 	heldNames int
+	// statBuffers has the memory for the batch of each depth.
+	statBuffers map[int64][]unix.Stat_t
 }
 
 // walk runs a pass, and replaces the listings.
 func (l *lister) walk(ctx context.Context, p *pass) error {
 	p.copier = &l.copier
 	for i, s := range l.sources {
-		w := &walker{lister: l, pass: p, source: s, listing: l.newListing(), linked: l.space.newInodeTable(), firstRows: l.space.newArray()}
+		w := l.newWalker(p, s)
 		err := w.run(ctx, l.listings[i])
-		w.linked.close()
-		w.firstRows.close()
+		w.close()
 		l.listings[i].close()
 		l.listings[i] = w.listing
 		if err != nil {
@@ -43,6 +42,19 @@ func (l *lister) walk(ctx context.Context, p *pass) error {
 		}
 	}
 	return nil
+}
+
+func (l *lister) newWalker(p *pass, s *source) *walker {
+	return &walker{
+		lister: l, pass: p, source: s, listing: l.newListing(),
+		linked: l.space.newInodeTable(), firstRows: l.space.newArray(), statBuffers: map[int64][]unix.Stat_t{},
+	}
+}
+
+// close leaves the listing open.
+func (w *walker) close() {
+	w.linked.close()
+	w.firstRows.close()
 }
 
 func (w *walker) run(ctx context.Context, previous *listing) (err error) {
@@ -138,18 +150,15 @@ func (w *walker) recall(r *row, st *unix.Stat_t) (err error) {
 		if r.first, err = w.firstRows.get(r.candidate); err != nil {
 			return err
 		}
-		r.inode, err = w.listing.rows.inodeAt(r.first)
-		return err
+		return w.listing.rows.readInodeAt(r.first, &r.inode)
 	}
 	found, err := w.previous.seek(r.depth, r.name)
 	if !found {
 		return err
 	}
-	earlier, err := w.previous.row()
-	if err != nil {
+	if _, _, err := w.previous.readInode(&r.inode); err != nil {
 		return err
 	}
-	r.inode = earlier.inode
 	return w.previous.advance()
 }
 
@@ -189,47 +198,32 @@ func (w *walker) addDirectory(ctx context.Context, parent int, r *row, st *unix.
 		return err
 	}
 	w.heldNames += names.memory
-	err = names.eachBatch(func(batch []string) error { return w.visitBatch(ctx, fd, batch, r.depth+1) })
+	err = names.eachBatch(batchSize(r.depth), func(batch []string) error { return w.visitBatch(ctx, fd, batch, r.depth+1) })
 	w.heldNames -= names.memory
 	return err
 }
 
+// batchSize returns how many names of a directory are visited together. A batch must take much longer than waking
+// a thread does. But each directory of the path holds one, so the batches get smaller with the depth.
+func batchSize(depth int64) int {
+	const largest, smallest, halvingDepth = 1024, 1, 8
+	return max(largest>>(depth/halvingDepth), smallest)
+}
+
 func (w *walker) visitBatch(ctx context.Context, dir int, names []string, depth int64) error {
-	known := make([]*unix.Stat_t, len(names))
-	if w.pass.last() {
-		statInParallel(dir, names, known)
-	}
+	ahead := w.statAhead(dir, names, depth)
+	defer ahead.wait()
 	length := len(w.path)
 	for i, name := range names {
 		if depth > 1 {
 			w.path = append(w.path, '/')
 		}
 		w.path = append(w.path, name...)
-		err := w.visit(ctx, dir, name, depth, known[i])
+		err := w.visit(ctx, dir, name, depth, ahead.get(i))
 		w.path = w.path[:length]
 		if err != nil {
 			return err
 		}
 	}
 	return nil
-}
-
-// statInParallel shortens the pause, most of which is these calls. It leaves out a name that fails, whose visit reports that.
-func statInParallel(dir int, names []string, known []*unix.Stat_t) {
-	const minShare = 16 // fewer are not worth a goroutine
-	all := make([]unix.Stat_t, len(names))
-	var next atomic.Int64
-	work := func() {
-		for i := next.Add(1) - 1; i < int64(len(names)); i = next.Add(1) - 1 {
-			if unix.Fstatat(dir, names[i], &all[i], unix.AT_SYMLINK_NOFOLLOW) == nil {
-				known[i] = &all[i]
-			}
-		}
-	}
-	var helpers sync.WaitGroup
-	for range min(readers(), len(names)/minShare) - 1 {
-		helpers.Go(work)
-	}
-	work()
-	helpers.Wait()
 }

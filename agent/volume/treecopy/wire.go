@@ -113,9 +113,12 @@ func (f fields) hashes(list []uint64) fields {
 
 // attributes has all that setAttributes sets, except the atime. Reading a tree changes that.
 func (f fields) attributes(n *inode) fields {
-	f = f.number(uint64(n.mode)).number(uint64(n.uid)).number(uint64(n.gid)).time(n.mtime)
-	f = f.number(uint64(len(n.xattrs)))
-	for _, x := range n.xattrs {
+	return f.number(uint64(n.mode)).number(uint64(n.uid)).number(uint64(n.gid)).time(n.mtime).xattrs(n.xattrs)
+}
+
+func (f fields) xattrs(list []xattr) fields {
+	f = f.number(uint64(len(list)))
+	for _, x := range list {
 		f = f.text(x.name).text(x.value)
 	}
 	return f
@@ -174,11 +177,14 @@ func (f *frame) time() unix.Timespec {
 }
 
 func (f *frame) attributes() inode {
-	n := inode{mode: f.uint32(), uid: f.uint32(), gid: f.uint32(), mtime: f.time()}
+	return inode{mode: f.uint32(), uid: f.uint32(), gid: f.uint32(), mtime: f.time(), xattrs: f.xattrs()}
+}
+
+func (f *frame) xattrs() (list []xattr) {
 	for count := f.number(maxFrame); count > 0 && !f.bad; count-- {
-		n.xattrs = append(n.xattrs, xattr{name: f.text(), value: f.text()})
+		list = append(list, xattr{name: f.text(), value: f.text()})
 	}
-	return n
+	return list
 }
 
 // end fails unless all fields were valid, and none is left.
