@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shepherd-project/shepherd/agent/host/tree"
+	"github.com/shepherd-project/shepherd/api/base/input"
 )
 
 // cachedPages is how many pages of its scratch files one end of a session keeps in memory.
@@ -67,11 +68,20 @@ func (s *scratchSpace) freePage() (*page, error) {
 	}
 	p.owner.overflow[p.index] = p
 	if s.overflow++; s.overflow > s.maxOverflow {
-		// The cause is only quoted, so that it is not taken for a fault of a file in the trees.
-		return nil, fmt.Errorf("%w: the list of files exceeds %d MiB of memory, and cannot be written to %s: %v",
-			ErrTooLarge, s.maxOverflow*pageSize>>20, s.dir, err)
+		return nil, s.explainOverflow(err)
 	}
 	return &page{data: new([pageSize]byte)}, nil
+}
+
+// explainOverflow returns a pathError, and only quotes the cause. So no file in the trees gets the blame.
+func (s *scratchSpace) explainOverflow(cause error) error {
+	limit := int64(s.maxOverflow) * pageSize
+	var amount string
+	if spare, err := s.quota.spare(); err == nil && spare.Bytes < pageSize {
+		amount = fmt.Sprintf(" (more than %s)", input.FormatSize(limit-spare.Bytes))
+	}
+	return pathError{fmt.Errorf("%w: the list of files exceeds %d MiB of memory, and cannot be written to %s: %v%s",
+		ErrTooLarge, limit>>20, s.dir, cause, amount)}
 }
 
 // scratch is a temporary file without a name, so a crash leaves nothing behind. What was never written reads as zeros.

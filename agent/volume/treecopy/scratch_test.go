@@ -10,8 +10,11 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/shepherd-project/shepherd/agent/host/disks"
+	"github.com/shepherd-project/shepherd/agent/host/diskspace"
 	"github.com/shepherd-project/shepherd/agent/host/disktest"
 	"github.com/shepherd-project/shepherd/agent/host/tree"
+	"github.com/shepherd-project/shepherd/api/base/input"
 )
 
 func nothingSpare() (tree.Usage, error) { return tree.Usage{}, nil }
@@ -90,6 +93,50 @@ func TestMoveFromAFullDisk(t *testing.T) {
 	if s.space.overflow == 0 {
 		t.Error("the disk has refused no page")
 	}
+	m.finish(t, s)
+}
+
+// The limit can be reached first in the last pass, when the pods have stopped.
+func TestListThatFitsNowhereLeavesTheSourceIntact(t *testing.T) {
+	m := newMoveInMemory(t)
+	disktest.Populate(t, m.source)
+	m.Spare = func() (tree.Usage, error) { return tree.Usage{Bytes: -3 << 30, Files: 1000}, nil }
+	s := m.connect(t)
+	s.space.maxOverflow = 1 << 20 / pageSize
+	s.ahead(t)
+	addLongLinks(t, m, 300)
+	before := disktest.Describe(t, m.source)
+
+	_, err := s.Finish(t.Context())
+	want := "too large to copy: the list of files exceeds 1 MiB of memory, and cannot be written to " + m.Dir +
+		": not enough free disk space: the disk is nearly full; free some space there (more than " + input.FormatSize(3<<30+1<<20) + ")"
+	if !errors.Is(err, ErrTooLarge) || err.Error() != want {
+		t.Errorf("error = %v, want %s", err, want)
+	}
+	if s.end() == nil {
+		t.Error("the receiver has succeeded")
+	}
+	disktest.Compare(t, disktest.Describe(t, m.source), before)
+	m.Spare = unlimited
+	m.finish(t, m.connect(t))
+}
+
+// addLongLinks makes symlinks that each take a page of the disk, and nearly one of a listing.
+func addLongLinks(t *testing.T, m *move, count int) {
+	for i := range count {
+		must(t, os.Symlink(strings.Repeat("x", 4000), m.at(fmt.Sprint("long", i))))
+	}
+}
+
+func TestReceiversListLeavesSpaceForTheLastPass(t *testing.T) {
+	const links, free = 3 * cachedPages / 2, 4 << 20 // the list exceeds the cache, and could take all that is free
+	disk := disktest.Mount(t, "tmpfs", links*pageSize+free)
+	m := newMove(t, disktest.Mount(t, "tmpfs", 256<<20), disk)
+	m.receive.Spare = func() (tree.Usage, error) { return disks.Spare(disk, diskspace.Essential) }
+	addLongLinks(t, m, links)
+	s := m.connect(t)
+	s.ahead(t)
+	must(t, os.WriteFile(m.at("late"), disktest.Random(free/2), 0o600))
 	m.finish(t, s)
 }
 

@@ -254,10 +254,11 @@ func (u *update) sendFile(ctx context.Context, item *listed, r *replica, isNew b
 		return u.keepContent(item, r, version{})
 	}
 	defer file.close()
-	if err := u.sendContent(ctx, file, item, r); err != nil {
-		return fmt.Errorf("%.200q: %w", path, err)
+	err = u.sendContent(ctx, file, item, r)
+	if _, named := errors.AsType[pathError](err); named || err == nil {
+		return err
 	}
-	return nil
+	return fmt.Errorf("%.200q: %w", path, err)
 }
 
 // keepContent copies the hashes of a replica to the new ledger.
