@@ -78,7 +78,11 @@ type listing struct {
 	links array
 	// files counts the inodes, and bytes adds up the sizes of the regular ones.
 	files, bytes int64
-	buffer       fields
+	// changedBytes is the part of bytes that may have changed since the previous walk.
+	changedBytes int64
+	// names counts the rows. lostNames counts those of the previous walk that may be gone, or have another shape.
+	names, lostNames int64
+	buffer           fields
 }
 
 func (l *lister) newListing() *listing {
@@ -101,10 +105,16 @@ type row struct {
 	// inode, whose extended attributes may be large.
 	again bool
 	first int64
+	// kept says that the previous walk had the name, with the same shape. unchanged says that of the whole inode.
+	kept, unchanged bool
 }
 
 // add returns the offset of the row.
 func (l *listing) add(r *row) (int64, error) {
+	l.names++
+	if r.kept {
+		l.lostNames--
+	}
 	f := l.buffer[:0].size(r.candidate).flag(r.again)
 	if r.again {
 		if err := l.links.set(r.candidate, 1); err != nil {
@@ -117,6 +127,9 @@ func (l *listing) add(r *row) (int64, error) {
 	l.files++
 	if n.is(unix.S_IFREG) {
 		l.bytes += n.size
+		if !r.unchanged {
+			l.changedBytes += n.size
+		}
 	}
 	l.buffer = f.storedInode(n)
 	return l.rows.addRow(r.depth, r.name, l.buffer)

@@ -185,22 +185,27 @@ func (s *Sender) transfer(ctx context.Context, p *pass) error {
 	if err := s.walk(ctx, p); err != nil {
 		return err
 	}
-	var files, bytes int64
+	var files, bytes, changedBytes, lostNames int64
 	for _, l := range s.listings {
 		files += l.files
 		bytes += l.bytes
+		changedBytes += l.changedBytes
+		lostNames += l.lostNames
 	}
 	s.report.Files, s.report.Bytes = files, max(bytes-p.holes, 0)
-	if s.ledgers == nil {
+	isFirst := s.ledgers == nil
+	if isFirst {
 		if err := s.greet(); err != nil {
 			return err
 		}
 	}
-	u := &update{Sender: s, pass: p}
-	if err := u.eachTree(ctx, u.pruneTree); err != nil { // first, because that frees space
-		return err
+	u := &update{Sender: s, pass: p, total: min(changedBytes, s.report.Bytes)}
+	// After a pass, the receiver has exactly the names of its walk. Removals come first, because they free space.
+	if isFirst || lostNames > 0 {
+		if err := u.eachTree(ctx, u.pruneTree); err != nil {
+			return err
+		}
 	}
-	u.total = min(u.total, s.report.Bytes)
 	return u.eachTree(ctx, u.sendTree)
 }
 

@@ -106,6 +106,42 @@ func TestLastPassSendsOnlyTheChangedBlock(t *testing.T) {
 	})
 }
 
+// A pass looks for removals only if its walk has missed a name, so each change is alone here.
+func TestPassRemovesASingleName(t *testing.T) {
+	replace := func(path string, create func(string) error) error { return errors.Join(os.Remove(path), create(path)) }
+	mkdir := func(path string) error { return os.Mkdir(path, 0o700) }
+	for name, c := range map[string]struct {
+		change func(m *move) error
+		lost   int64
+	}{
+		"a write":                        {func(m *move) error { return os.WriteFile(m.at("file"), []byte("new"), 0o600) }, 0},
+		"a rename":                       {func(m *move) error { return os.Rename(m.at("file"), m.at("other")) }, 1},
+		"a directory in place of a file": {func(m *move) error { return replace(m.at("file"), mkdir) }, 1},
+		"a second name in place of a directory": {func(m *move) error {
+			return replace(m.at("sub"), func(path string) error { return os.Link(m.at("file"), path) })
+		}, 1},
+		"another target": {func(m *move) error {
+			return replace(m.at("sub"), func(path string) error { return os.Symlink("there", path) })
+		}, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := newMoveInMemory(t)
+			must(t, os.WriteFile(m.at("file"), nil, 0o600), mkdir(m.at("sub")))
+			if name == "another target" {
+				must(t, os.Remove(m.at("sub")), os.Symlink("here", m.at("sub")))
+			}
+			s := m.connect(t)
+			s.ahead(t)
+			must(t, c.change(m))
+			s.verifiedPass(t, func() {})
+			if lost := s.listings[0].lostNames; lost != c.lost {
+				t.Errorf("the walk has missed %d names, want %d", lost, c.lost)
+			}
+			m.finish(t, s)
+		})
+	}
+}
+
 func TestOnlyABarrierSparesTheLastPassARead(t *testing.T) {
 	disk := disktest.Mount(t, "ext4", 32<<20)
 	for name, c := range map[string]struct {

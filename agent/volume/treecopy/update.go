@@ -90,18 +90,15 @@ func (u *update) merge(dir string, depth int64, gone func(name string) error, vi
 
 func (u *update) pruneTree(ctx context.Context) error { return u.prune(ctx, ".", 0) }
 
-// prune removes the names below a directory that are gone, and adds up what the pass will read.
+// prune removes the names below a directory that are gone.
 func (u *update) prune(ctx context.Context, dir string, depth int64) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
 	remove := func(name string) error { return u.remove(join(dir, name)) }
-	return u.merge(dir, depth, remove, func(item *listed, old *replica) error {
+	return u.merge(dir, depth, remove, func(item *listed, _ *replica) error {
 		if item.inode.is(unix.S_IFDIR) {
 			return u.prune(ctx, item.path(), depth+1)
-		}
-		if !item.again && (old == nil || !old.has(&item.inode)) {
-			u.total += item.size
 		}
 		return nil
 	})

@@ -61,6 +61,7 @@ func (w *walker) run(ctx context.Context, previous *listing) (err error) {
 	if w.previous, err = previous.rows.cursorAt(0); err != nil {
 		return err
 	}
+	w.listing.lostNames = previous.names // until they are found again
 	w.path = []byte("/")
 	if err := w.visit(ctx, int(w.source.root.Fd()), ".", 0, nil); err != nil {
 		return err
@@ -115,21 +116,24 @@ func (w *walker) add(ctx context.Context, dir int, name string, depth int64, kno
 	if err := w.recall(&r, &st); err != nil {
 		return err
 	}
-	unchanged := r.inode.matches(&st) && (r.inode.settled || r.again)
-	if !unchanged && !r.again { // all names of an inode must have one description
+	r.unchanged = r.inode.matches(&st) && (r.inode.settled || r.again)
+	kind := st.Mode & unix.S_IFMT
+	isDir := kind == unix.S_IFDIR
+	kindIsShape := isDir || kind == unix.S_IFREG
+	r.kept = !r.again && r.inode.is(kind) && (kindIsShape || r.unchanged)
+	if !r.unchanged && !r.again { // all names of an inode must have one description
 		r.inode = inode{id: inodeID{st.Dev, st.Ino}}
 		if err := w.pass.refresh(ctx, w.source, dir, &entry{name: name, inode: &r.inode}, &st); err != nil {
 			return err
 		}
 	}
-	isDir := st.Mode&unix.S_IFMT == unix.S_IFDIR
 	var err error
 	if isDir {
 		err = w.addDirectory(ctx, dir, &r, &st)
 	} else {
 		err = w.addRow(&r, &st)
 	}
-	isUnchangedFile := unchanged && !isDir
+	isUnchangedFile := r.unchanged && !isDir
 	if err != nil || !w.pass.last() || isUnchangedFile {
 		return err
 	}
