@@ -52,12 +52,19 @@ func (api APIServers) gather(_ context.Context, w *plan.World) {
 	w.Gathered = info
 }
 
+// describe changes with the servers and with the CA.
+func (api APIServers) describe() (text string) {
+	if api.Addresses != nil {
+		text = fmt.Sprint(api.Addresses())
+	}
+	if api.RootCA != nil {
+		text += api.RootCA()
+	}
+	return text
+}
+
 // Controller returns the controller of the built-in objects.
 func Controller(c *config.Config, api APIServers) plan.Controller {
-	var poll func() string
-	if api.Addresses != nil {
-		poll = func() string { return fmt.Sprint(api.Addresses()) }
-	}
 	return plan.Controller{
 		Name:        "bootstrap",
 		Period:      c.NamespacePeriod,
@@ -69,7 +76,7 @@ func Controller(c *config.Config, api APIServers) plan.Controller {
 		Sweeps:          []string{res.Namespaces},
 		SkipAdmission:   true,
 		PassWithoutKeys: true,
-		Poll:            poll,
+		Poll:            api.describe,
 		Gather:          api.gather,
 		Plan:            Plan,
 	}
@@ -127,10 +134,14 @@ func Plan(w *plan.World) (*plan.Plan, error) {
 }
 
 func affects(i *plan.Impact) {
-	if i.Key.Resource == res.Namespaces {
+	switch {
+	case i.Key.Resource == res.Namespaces:
 		i.Add(i.Key)
-	} else if i.Key.Name == resource.RootCAConfigMap || i.Key.Name == resource.DefaultAccount {
+	case i.Key.Name == resource.RootCAConfigMap, i.Key.Name == resource.DefaultAccount:
 		i.Add(fsm.Key{Resource: res.Namespaces, Name: i.Key.Namespace})
+	case i.Key == fsm.Key{Resource: res.ConfigMaps, Namespace: metav1.NamespaceSystem, Name: extensionAuth}:
+		// Every pass plans this ConfigMap, so it is the first to get a new CA. The namespaces need not wait for the sweep.
+		i.AddAll(i.View.List(res.Namespaces, ""))
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/deployment"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/plantest"
+	"github.com/shepherd-project/shepherd/controllers/internal/runner"
 )
 
 // withRootCA is Plan in a cluster with that certificate.
@@ -36,6 +37,30 @@ func TestRootCA(t *testing.T) {
 				}
 			}
 		})
+	})
+}
+
+// `sheepctl cluster rotate-ca` waits for the pods' CA file.
+func TestNewCAWaitsForNoTick(t *testing.T) {
+	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
+		plantest.Create(c, plantest.Namespace("shop"))
+		pem := "old"
+		ca := func() string { return pem }
+		controller := Controller(&c.Config, APIServers{RootCA: ca, FrontProxyCA: ca})
+		r := runner.New(c.Env(), controller)
+		plantest.WithoutTicks(r)
+		c.Drain([]*runner.Runner{r})
+
+		polled := controller.Poll()
+		pem = "new"
+		if controller.Poll() == polled {
+			t.Error("the new CA starts no reconcile")
+		}
+		c.Drain([]*runner.Runner{r})
+		file := plantest.Read(c, &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: resource.RootCAConfigMap}})
+		if got := file.Data[resource.RootCAKey]; got != pem {
+			t.Errorf("the namespace has the CA %q", got)
+		}
 	})
 }
 
