@@ -1,0 +1,3 @@
+package grant
+
+import _ "github.com/shepherd-project/shepherd/scripts/testenv" // hides the programs that a test has not declared
