@@ -25,9 +25,9 @@ func conntrackEntriesFor(cores int) int {
 
 // growConntrackTable raises the table's limit. That holds for the whole machine, and the kernel refuses it outside the
 // first network namespace, as in a system container.
-func (m *Manager) growConntrackTable(sysctls string) {
+func (k *kernelTuning) growConntrackTable(sysctls string) {
 	var limit int
-	err := m.inNode(func() (err error) {
+	err := k.inNode(func() (err error) {
 		limit, err = growTable(sysctls, conntrackEntriesFor(runtime.NumCPU()))
 		return err
 	})
@@ -35,8 +35,8 @@ func (m *Manager) growConntrackTable(sysctls string) {
 	if err == nil || notLoaded || limit >= minEntries {
 		return
 	}
-	m.tableSizeWarning.Do(func() {
-		m.logger.Warn("the conntrack table is small, and cannot be enlarged from here: set the sysctl "+
+	k.tableSizeWarning.Do(func() {
+		k.logger.Warn("the conntrack table is small, and cannot be enlarged from here: set the sysctl "+
 			"net.netfilter.nf_conntrack_max to 131072 on the host", "limit", limit, "error", err)
 	})
 }

@@ -64,9 +64,9 @@ func TestReadOnlyConntrackLimitOnlyWarns(t *testing.T) {
 	check(t, errWrite, errSeal, os.Symlink(sealed, dir+"/nf_conntrack_max"), os.Symlink(sealed, dir+"/nf_conntrack_buckets"))
 
 	var log strings.Builder
-	m := &Manager{logger: hclog.New(&hclog.LoggerOptions{Output: &log})}
+	tuning := &kernelTuning{nodeNamespace: &nodeNamespace{}, logger: hclog.New(&hclog.LoggerOptions{Output: &log})}
 	for range 2 {
-		m.growConntrackTable(dir)
+		tuning.growConntrackTable(dir)
 	}
 	if strings.Count(log.String(), "nf_conntrack_max to 131072 on the host") != 1 || !strings.Contains(log.String(), "limit=8192") {
 		t.Errorf("the log says %q", log.String())

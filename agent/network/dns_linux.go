@@ -37,7 +37,7 @@ func (m *Manager) DNSNamespace(ctx context.Context, address netip.Addr) (path st
 }
 
 func (m *Manager) setDNSAddress(ctx context.Context, path string, address netip.Addr) error {
-	unlock, err := m.lock(ctx, dnsUID)
+	unlock, err := m.podLocks.lock(ctx, dnsUID)
 	if err != nil {
 		return err
 	}

@@ -88,13 +88,13 @@ func (p *provenPeers) save(nodes []NodeRoute) error {
 
 // prove reports whether the traffic with a public peer belongs in the tunnel. An earlier proof does not count
 // against a plain route, which an agent of v0.10.0 may have set since.
-func (m *Manager) prove(f tunnelNode, alive bool) bool {
+func (t *tunnel) prove(f tunnelNode, alive bool) bool {
 	key := f.publicKey()
-	provenEarlier := m.proven.keys[key] && !f.direct
-	provenNow := alive && m.steers()
+	provenEarlier := t.proven.keys[key] && !f.direct
+	provenNow := alive && t.steers()
 	proven := provenEarlier || provenNow
-	if m.proven.keys != nil {
-		m.proven.keys[key] = proven
+	if t.proven.keys != nil {
+		t.proven.keys[key] = proven
 	}
 	return proven
 }
@@ -106,17 +106,17 @@ func (m *Manager) steers() bool {
 	return !slices.ContainsFunc(m.configured(), func(s *stack) bool { return !s.steers })
 }
 
-// hasNewHandshake reports whether a peer's traffic can now move into the tunnel. Both ends ask often, so that they
-// move at about the same time.
-func (m *Manager) hasNewHandshake(now time.Time) (found bool, err error) {
+// hasNewHandshake reports whether a waiting peer's traffic can now move into the tunnel. Both ends ask often, so that
+// they move at about the same time.
+func (t *tunnel) hasNewHandshake(now time.Time, waiting []path) (found bool, err error) {
 	awaited := map[string]bool{}
-	for _, p := range m.peers.paths(func(p *peer) bool { return p.awaitsHandshake }) {
+	for _, p := range waiting {
 		awaited[p.publicKey()] = true
 	}
 	if len(awaited) == 0 {
 		return false, nil
 	}
-	err = m.withWireGuard(func(c *wgctrl.Client) error {
+	err = t.withWireGuard(func(c *wgctrl.Client) error {
 		device, err := c.Device(tunnelLink)
 		if err != nil {
 			return err
@@ -133,18 +133,18 @@ func (m *Manager) hasNewHandshake(now time.Time) (found bool, err error) {
 // TunnelSources maps the address from which a public node sends into the tunnel to its node IP, which it would use
 // on a direct route. The caller must not change the map.
 func (m *Manager) TunnelSources() map[netip.Addr]netip.Addr {
-	if sources := m.tunnelSources.Load(); sources != nil {
+	if sources := m.tunnel.sources.Load(); sources != nil {
 		return *sources
 	}
 	return nil
 }
 
-func (m *Manager) setTunnelSources(nodes []NodeRoute) {
+func (t *tunnel) setSources(nodes []NodeRoute) {
 	sources := map[netip.Addr]netip.Addr{}
 	for i := range nodes {
 		if n := &nodes[i]; n.encrypts() {
 			sources[routedAddress(n.PodCIDR)] = n.NodeIP
 		}
 	}
-	m.tunnelSources.Store(&sources)
+	t.sources.Store(&sources)
 }

@@ -19,14 +19,6 @@ import (
 	"github.com/shepherd-project/shepherd/agent/network/nft"
 )
 
-// handle opens a netlink handle to the node's namespace.
-func (m *Manager) handle() (*netlink.Handle, error) {
-	if m.node == nil {
-		return netlink.NewHandle(unix.NETLINK_ROUTE)
-	}
-	return netlink.NewHandleAt(*m.node, unix.NETLINK_ROUTE)
-}
-
 // connect links the pod's namespace to the node. It is idempotent.
 func (m *Manager) connect(uid, path string, ips []netip.Addr) error {
 	ns, err := netns.GetFromPath(path)

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"sync"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -24,25 +25,35 @@ const localLabel = "lo:shepherd"
 // The kernel must not take it as the source of what the node sends to its pods. So one of IPv4 is
 // on the loopback interface with the scope host. One of IPv6 is only a local route, and sockets need
 // IP_FREEBIND to bind it.
-func (m *Manager) SetLocal(address netip.Addr) error {
-	m.localMu.Lock()
-	defer m.localMu.Unlock()
-	m.localAddress = address
-	return m.setLocalLocked(address)
+func (m *Manager) SetLocal(address netip.Addr) error { return m.local.set(address) }
+
+// localAddress keeps the address of SetLocal on the node. It is safe for concurrent use.
+type localAddress struct {
+	*nodeNamespace
+
+	mu      sync.Mutex
+	address netip.Addr // as last given to set
 }
 
-// restoreLocal puts the address back if somebody has removed it.
-func (m *Manager) restoreLocal() error {
-	m.localMu.Lock()
-	defer m.localMu.Unlock()
-	if !m.localAddress.IsValid() {
+func (l *localAddress) set(address netip.Addr) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.address = address
+	return l.setLocked(address)
+}
+
+// restore puts the address back if somebody has removed it.
+func (l *localAddress) restore() error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.address.IsValid() {
 		return nil // that of an earlier agent stays
 	}
-	return m.setLocalLocked(m.localAddress)
+	return l.setLocked(l.address)
 }
 
-func (m *Manager) setLocalLocked(address netip.Addr) error {
-	node, err := m.handle()
+func (l *localAddress) setLocked(address netip.Addr) error {
+	node, err := l.handle()
 	if err != nil {
 		return fmt.Errorf("netlink: %w", err)
 	}

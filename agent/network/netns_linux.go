@@ -7,6 +7,7 @@ import (
 	"os"
 	"runtime"
 
+	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 )
@@ -66,12 +67,33 @@ func removeNetNS(path string) error {
 	return nil
 }
 
+// nodeNamespace is the network namespace of the node's own links. A Manager shares it with its parts.
+type nodeNamespace struct {
+	node *netns.NsHandle // nil means that of the process
+}
+
+// handle opens a netlink handle to the node's namespace.
+func (n *nodeNamespace) handle() (*netlink.Handle, error) {
+	if n.node == nil {
+		return netlink.NewHandle(unix.NETLINK_ROUTE)
+	}
+	return netlink.NewHandleAt(*n.node, unix.NETLINK_ROUTE)
+}
+
+// nodeFD is the node's network namespace; 0 means that of the process.
+func (n *nodeNamespace) nodeFD() int {
+	if n.node == nil {
+		return 0
+	}
+	return int(*n.node)
+}
+
 // inNode runs fn in the node's network namespace.
-func (m *Manager) inNode(fn func() error) error {
-	if m.node == nil {
+func (n *nodeNamespace) inNode(fn func() error) error {
+	if n.node == nil {
 		return fn()
 	}
-	return inNetNS(*m.node, fn)
+	return inNetNS(*n.node, fn)
 }
 
 // inNetNS runs fn on a thread that is in ns and ends afterwards.

@@ -32,7 +32,6 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/vishvananda/netlink"
-	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
 	"github.com/shepherd-project/shepherd/agent/network/internal/firewall"
@@ -105,11 +104,9 @@ func (c *Config) Validate() error {
 
 // Manager is the network of one node's pods. It is safe for concurrent use.
 type Manager struct {
+	*nodeNamespace
 	cfg    Config
 	logger hclog.Logger
-	// node is the namespace the node's own links live in; nil means that of
-	// the process.
-	node *netns.NsHandle
 
 	v4, v6  *stack
 	changed chan struct{}
@@ -118,19 +115,17 @@ type Manager struct {
 	cidrMu sync.Mutex
 	cidrs  []netip.Prefix // the primary one first
 
-	mu   sync.Mutex
-	busy map[string]chan struct{} // pods being added or removed
-
+	// These parts guard their own state.
+	podLocks podLocks
 	peers    peers
-	foundMTU atomic.Int32
+	tunnel   tunnel
+	local    localAddress
+	tuning   kernelTuning
 
-	proven        provenPeers // only for SyncRoutes
-	tunnelSources atomic.Pointer[map[netip.Addr]netip.Addr]
+	foundMTU     atomic.Int32
+	loggedRoutes string // what logRoutes logged last; only for SyncRoutes
 
-	localMu      sync.Mutex
-	localAddress netip.Addr // as last given to SetLocal
-
-	dnsAddress netip.Addr // as last given to DNSNamespace; lock(dnsUID) guards it
+	dnsAddress netip.Addr // as last given to DNSNamespace; the pod lock of dnsUID guards it
 
 	proxyPorts   atomic.Pointer[[]netip.AddrPort] // as last given to SetProxyPorts
 	replicaPeers atomic.Pointer[[]netip.AddrPort] // as last given to SetReplicaPeers
@@ -153,10 +148,6 @@ type Manager struct {
 	conntrackFull bool                     // the nearly full conntrack table was logged
 	nextScan      time.Time                // the earliest time for another conntrack scan
 	blockedUntil  map[netip.Addr]time.Time // pods over their conntrack limit
-	tunnel        tunnel
-
-	closeWaitWarning, tableSizeWarning sync.Once
-	evictionWarning                    sync.Once
 }
 
 // New opens the records in the run directory.
@@ -170,9 +161,20 @@ func New(cfg Config) (*Manager, error) {
 	if err := os.MkdirAll(filepath.Join(cfg.RunDir, "netns"), 0o700); err != nil {
 		return nil, fmt.Errorf("create network directory: %w", err)
 	}
-	m := &Manager{cfg: cfg, logger: cfg.Logger, changed: make(chan struct{}, 1), busy: map[string]chan struct{}{}, blockedUntil: map[netip.Addr]time.Time{}}
+	ns := &nodeNamespace{}
+	m := &Manager{
+		nodeNamespace: ns,
+		cfg:           cfg,
+		logger:        cfg.Logger,
+		changed:       make(chan struct{}, 1),
+		podLocks:      podLocks{busy: map[string]chan struct{}{}},
+		local:         localAddress{nodeNamespace: ns},
+		tuning:        kernelTuning{nodeNamespace: ns, logger: cfg.Logger},
+		blockedUntil:  map[netip.Addr]time.Time{},
+	}
+	m.tunnel = tunnel{nodeNamespace: ns, keyFile: cfg.TunnelKeyFile, podCIDR: m.podCIDR, steers: m.steers}
 	if cfg.TunnelKeyFile != "" {
-		m.proven.path = filepath.Join(filepath.Dir(cfg.TunnelKeyFile), "wireguard.peers")
+		m.tunnel.proven.path = filepath.Join(filepath.Dir(cfg.TunnelKeyFile), "wireguard.peers")
 	}
 	var err4, err6 error
 	m.v4, err4 = m.openStack(nft.IPv4)
@@ -225,7 +227,7 @@ func (m *Manager) AddPod(ctx context.Context, uid string, ports ...HostPort) (ne
 }
 
 func (m *Manager) addPod(ctx context.Context, uid string, ports []HostPort, ensure func(path string) error) (netnsPath string, ip netip.Addr, err error) {
-	unlock, err := m.lock(ctx, uid)
+	unlock, err := m.podLocks.lock(ctx, uid)
 	if err != nil {
 		return "", netip.Addr{}, err
 	}
@@ -338,7 +340,7 @@ func (m *Manager) Pods() []string {
 
 // RemovePod undoes AddPod, and resets the connections that the pod leaves unfinished. It is idempotent.
 func (m *Manager) RemovePod(ctx context.Context, uid string) error {
-	unlock, err := m.lock(ctx, uid)
+	unlock, err := m.podLocks.lock(ctx, uid)
 	if err != nil {
 		return err
 	}
@@ -384,34 +386,6 @@ func (m *Manager) Cleanup(ctx context.Context) error {
 		errs = append(errs, s.removeRules(), s.removeRoutes(), s.ipam.clearCooldown(), s.removeEpochs())
 	}
 	return errors.Join(errs...)
-}
-
-// lock makes the caller the only one to work on a pod.
-func (m *Manager) lock(ctx context.Context, uid string) (func(), error) {
-	if uid == "" || uid != filepath.Base(uid) || uid == "." || uid == ".." {
-		return nil, fmt.Errorf("pod UID %q is not a plain name", uid)
-	}
-	for {
-		m.mu.Lock()
-		wait, taken := m.busy[uid]
-		if !taken {
-			done := make(chan struct{})
-			m.busy[uid] = done
-			m.mu.Unlock()
-			return func() {
-				m.mu.Lock()
-				delete(m.busy, uid)
-				m.mu.Unlock()
-				close(done)
-			}, nil
-		}
-		m.mu.Unlock()
-		select {
-		case <-wait:
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		}
-	}
 }
 
 func (m *Manager) netnsPath(uid string) string {

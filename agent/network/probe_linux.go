@@ -44,7 +44,7 @@ func (m *Manager) CheckPeers(ctx context.Context) (reroute bool, err error) {
 	if err != nil || reroute {
 		return reroute, err
 	}
-	return m.hasNewHandshake(now)
+	return m.tunnel.hasNewHandshake(now, m.peers.paths(func(p *peer) bool { return p.awaitsHandshake }))
 }
 
 // probe measures the loss of the paths that give a reason for it. If it is thorough, any response is a reason.

@@ -53,7 +53,7 @@ func (m *Manager) repair(ctx context.Context, node *netlink.Handle, have []netli
 	if errs == nil {
 		return nil // the node has no pod CIDR yet
 	}
-	errs = append(errs, m.restoreLocal())
+	errs = append(errs, m.local.restore())
 	for _, uid := range append(m.Pods(), dnsUID) {
 		if err := m.repairPod(ctx, node, uid, have); err != nil && !isNotExist(err) {
 			errs = append(errs, fmt.Errorf("repair the link of pod %s: %w", uid, err))
@@ -76,7 +76,7 @@ func (s *stack) repairServices() error {
 
 // repairPod repairs the link of a pod or of the DNS server, and gives it the current MTU.
 func (m *Manager) repairPod(ctx context.Context, node *netlink.Handle, uid string, have []netlink.Route) error {
-	unlock, err := m.lock(ctx, uid)
+	unlock, err := m.podLocks.lock(ctx, uid)
 	if err != nil {
 		return err
 	}

@@ -92,8 +92,7 @@ func (m *Manager) SyncRoutes(ctx context.Context, want []NodeRoute) error {
 		}
 		p.tunnel = false
 	}
-	m.setTunnelSources(want)
-	errs = append(errs, m.proven.load(), m.syncTunnel(node, remote, have), m.proven.save(want))
+	errs = append(errs, m.tunnel.sync(node, want, remote, have))
 	for i, p := range paths {
 		if !p.onLink {
 			continue

@@ -65,6 +65,9 @@ func (m *Manager) configured() (list []*stack) {
 	return list
 }
 
+// podCIDR is invalid for a family in which the node has none.
+func (m *Manager) podCIDR(f nft.Family) netip.Prefix { return m.stacks()[f].ipam.network() }
+
 // HasIPv6 reports whether the node has an IPv6 pod CIDR.
 func (m *Manager) HasIPv6() bool { return m.v6.ipam.network().IsValid() }
 

@@ -47,7 +47,7 @@ func steeringRules(f nft.Family) []*netlink.Rule {
 
 // steeringRoutes lists the routes for nodes whose traffic is in the tunnel. DRBD's packets get their mark only in
 // a family that has pods, and so a table.
-func (m *Manager) steeringRoutes(tunnel *netlink.LinkAttrs, nodes []tunnelNode) (routes []*netlink.Route) {
+func (t *tunnel) steeringRoutes(tunnel *netlink.LinkAttrs, nodes []tunnelNode) (routes []*netlink.Route) {
 	seen := map[netip.Addr]bool{}
 	for _, n := range nodes {
 		if n.onLink {
@@ -55,7 +55,7 @@ func (m *Manager) steeringRoutes(tunnel *netlink.LinkAttrs, nodes []tunnelNode) 
 			plain.Table = tablePlain
 			routes = append(routes, plain)
 		}
-		if seen[n.NodeIP] || !m.stackOf(n.NodeIP).ipam.network().IsValid() {
+		if seen[n.NodeIP] || !t.podCIDR(nft.FamilyOf(n.NodeIP)).IsValid() {
 			continue
 		}
 		seen[n.NodeIP] = true

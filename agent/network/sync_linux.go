@@ -82,9 +82,7 @@ func (m *Manager) SyncRules(ctx context.Context) error {
 		return err
 	}
 	_, err = m.syncLocked(ctx)
-	m.keepHalfClosed()
-	m.keepNeighbours()
-	m.growConntrackTable(netfilterSysctls)
+	m.tuning.apply()
 	return errors.Join(err, m.checkConntrackCapacity(ctx))
 }
 
@@ -143,11 +141,12 @@ func (s *stack) syncTable() (done bool, err error) {
 	}
 	r := planRules(own, s.nodes, s.cfg.MasqueradeExempt, s.router)
 	r.nodeAddresses = s.nodeAddresses
-	r.usesRoutedAddress = s.tunnel.port != 0 || slices.Contains(s.addresses, routedAddress(own))
+	_, port := s.tunnel.advertised()
+	r.usesRoutedAddress = port != 0 || slices.Contains(s.addresses, routedAddress(own))
 	r.localPods, r.bridges, r.noFIB, r.blocked = s.ipam.addresses(), s.bridges, s.noFIB, s.blockedPods()
-	r.tunnelPort, r.noFirewall, r.proxyPorts = s.tunnel.port, s.noFirewall.Load(), s.listProxyPorts()
+	r.tunnelPort, r.noFirewall, r.proxyPorts = port, s.noFirewall.Load(), s.listProxyPorts()
 	r.replicaPeers, r.isolated = s.listReplicaPeers(), s.cfg.Isolated
-	r.steers = s.tunnel.port != 0 && len(s.TunnelSources()) > 0
+	r.steers = port != 0 && len(s.TunnelSources()) > 0
 	if s.services != nil {
 		ports := s.ipam.hostPorts()
 		if !slices.Equal(ports, s.ports) {
@@ -304,7 +303,7 @@ func (s *stack) routeServices(services netip.Prefix) error {
 
 // serviceLink returns the interface of that route. It is the loopback interface for IPv4. For IPv6
 // the kernel would make such a route a rejecting one, so it is that of one of the node's addresses.
-// The tunnel will not do: tunnelRoutes removes all other routes from it.
+// The tunnel will not do: tunnel.syncRoutes removes all other routes from it.
 func (s *stack) serviceLink(node *netlink.Handle) (int, error) {
 	lo, err := node.LinkByName("lo")
 	if err != nil {
@@ -361,14 +360,6 @@ func (s *stack) removeRules() error {
 		return err
 	}
 	return s.setUplinkForwarding(node, false)
-}
-
-// nodeFD is the node's network namespace; 0 means that of the process.
-func (m *Manager) nodeFD() int {
-	if m.node == nil {
-		return 0
-	}
-	return int(*m.node)
 }
 
 // setUplinkForwarding turns IPv4 forwarding on or off for every host interface with a route, because

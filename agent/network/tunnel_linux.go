@@ -8,6 +8,8 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/vishvananda/netlink"
@@ -16,6 +18,7 @@ import (
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
 	"github.com/shepherd-project/shepherd/agent/network/listing"
+	"github.com/shepherd-project/shepherd/agent/network/nft"
 	"github.com/shepherd-project/shepherd/api/base/atomicfile"
 )
 
@@ -29,20 +32,47 @@ const (
 // errNoWireGuard is returned where the kernel has none.
 var errNoWireGuard = errors.New("this machine's kernel has no WireGuard: Linux 5.6 or newer with the module wireguard has it")
 
-// tunnel is the state of this node's WireGuard interface.
+// tunnel is this node's WireGuard interface. Only SyncRoutes changes it, and other goroutines may read what it advertises.
 type tunnel struct {
-	offer  string               // to other nodes; "" while no node needs one
+	*nodeNamespace
+	keyFile string
+	// podCIDR returns the node's own. It is invalid for a family without one.
+	podCIDR func(nft.Family) netip.Prefix
+	// steers reports whether open connections would survive a move into the tunnel. It takes tableMu.
+	steers func() bool
+
+	// These belong to SyncRoutes.
 	since  map[string]time.Time // when each node behind a router was first seen
-	port   uint16               // 0 while there is no interface
-	logged string               // what logRoutes logged last
+	proven provenPeers
+
+	sources atomic.Pointer[map[netip.Addr]netip.Addr] // see TunnelSources
+
+	mu    sync.Mutex // no other lock is taken while it is held
+	offer string     // to other nodes; "" while no node needs one
+	port  uint16     // 0 while there is no interface
 }
 
 // TunnelOffer returns this node's WireGuard annotation, or "" while no node needs a tunnel. SyncRoutes
 // updates it.
 func (m *Manager) TunnelOffer() string {
-	m.tableMu.Lock()
-	defer m.tableMu.Unlock()
-	return m.tunnel.offer
+	offer, _ := m.tunnel.advertised()
+	return offer
+}
+
+func (t *tunnel) advertised() (offer string, port uint16) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.offer, t.port
+}
+
+// addresses returns those of the interface: one for each pod CIDR of the node.
+func (t *tunnel) addresses() (ips []netip.Addr) {
+	for _, f := range nft.Families {
+		if cidr := t.podCIDR(f); cidr.IsValid() {
+			ips = append(ips, routedAddress(cidr))
+		}
+	}
+	return ips
 }
 
 // tunnelNode is a node that needs a tunnel, and how packets to it leave.
@@ -67,18 +97,24 @@ func tunnelledCIDRs(node *netlink.Handle, have []netlink.Route) map[string]bool 
 	return out
 }
 
-// syncTunnel makes the tunnel's peers exactly those given, and notes the outcome in their paths.
-func (m *Manager) syncTunnel(node *netlink.Handle, remote []tunnelNode, have []netlink.Route) error {
+// sync gives the tunnel exactly the remote nodes as peers, and notes the outcome in their paths. all has the other nodes too.
+func (t *tunnel) sync(node *netlink.Handle, all []NodeRoute, remote []tunnelNode, have []netlink.Route) error {
+	t.setSources(all)
+	return errors.Join(t.proven.load(), t.syncLink(node, remote, have), t.proven.save(all))
+}
+
+func (t *tunnel) syncLink(node *netlink.Handle, remote []tunnelNode, have []netlink.Route) error {
 	if len(remote) == 0 {
-		m.tableMu.Lock()
-		m.tunnel.port, m.tunnel.since = 0, nil
-		m.tableMu.Unlock()
+		t.mu.Lock()
+		t.port = 0
+		t.mu.Unlock()
+		t.since = nil
 		return errors.Join(steer(node, nil), deleteLinkBy(node, tunnelLink)) // with its routes
 	}
-	if len(m.configured()) == 0 {
+	if len(t.addresses()) == 0 {
 		return nil // this node has no pods yet
 	}
-	link, plan, err := m.openTunnel(node, remote)
+	link, plan, err := t.open(node, remote)
 	if err != nil {
 		return noteTunnelFailure(remote, err)
 	}
@@ -89,7 +125,7 @@ func (m *Manager) syncTunnel(node *netlink.Handle, remote []tunnelNode, have []n
 		_, peer := plan.reached[f.Name]
 		works := plan.alive[f.Name]
 		if f.encrypts() {
-			works = peer && m.prove(f, works)
+			works = peer && t.prove(f, works)
 			f.awaitsHandshake = peer && !works
 			if works {
 				encrypted = append(encrypted, f)
@@ -109,13 +145,13 @@ func (m *Manager) syncTunnel(node *netlink.Handle, remote []tunnelNode, have []n
 		}
 	}
 	// The exceptions come first, so that no packet of theirs takes the new routes.
-	err = m.inNode(func() error { return passReversePathFilter(encrypted) })
-	if err = errors.Join(err, steer(node, m.steeringRoutes(link.Attrs(), encrypted))); err != nil {
+	err = t.inNode(func() error { return passReversePathFilter(encrypted) })
+	if err = errors.Join(err, steer(node, t.steeringRoutes(link.Attrs(), encrypted))); err != nil {
 		for _, f := range encrypted {
 			f.unencrypted = "replicated volumes may bypass the tunnel: " + err.Error()
 		}
 	}
-	return errors.Join(append(errs, err, m.tunnelRoutes(node, link, reached, have))...)
+	return errors.Join(append(errs, err, t.syncRoutes(node, link, reached, have))...)
 }
 
 // noteTunnelFailure leaves the routes as they are. It returns an error only if some node's pods depend on the tunnel.
@@ -136,25 +172,25 @@ func noteTunnelFailure(remote []tunnelNode, err error) error {
 	return fmt.Errorf("no tunnel to the pods of %s: %w", someNames(nodeNames(cutOff)), err)
 }
 
-func (m *Manager) openTunnel(node *netlink.Handle, remote []tunnelNode) (netlink.Link, *tunnelPlan, error) {
+func (t *tunnel) open(node *netlink.Handle, remote []tunnelNode) (netlink.Link, *tunnelPlan, error) {
 	network, err := networkOf(node, remote[0].hop.source)
 	if err != nil {
 		return nil, nil, err
 	}
-	link, err := m.ensureTunnel(node, remote)
+	link, err := t.ensureLink(node, remote)
 	if errors.Is(err, errNoWireGuard) {
-		m.offerTunnel(offer{network: network})
+		t.advertise(offer{network: network})
 	}
 	if err != nil {
 		return nil, nil, err
 	}
-	plan, err := m.syncPeers(network, remote)
+	plan, err := t.syncPeers(network, remote)
 	return link, plan, err
 }
 
 // syncPeers configures the other nodes' keys in the kernel, and advertises this node's.
-func (m *Manager) syncPeers(network netip.Prefix, remote []tunnelNode) (plan *tunnelPlan, err error) {
-	key, err := tunnelKey(m.cfg.TunnelKeyFile)
+func (t *tunnel) syncPeers(network netip.Prefix, remote []tunnelNode) (plan *tunnelPlan, err error) {
+	key, err := tunnelKey(t.keyFile)
 	if err != nil {
 		return nil, err
 	}
@@ -162,17 +198,17 @@ func (m *Manager) syncPeers(network netip.Prefix, remote []tunnelNode) (plan *tu
 	nodes := make([]NodeRoute, len(remote))
 	for i, f := range remote {
 		nodes[i], since[f.Name] = f.NodeRoute, now
-		if first, known := m.tunnel.since[f.Name]; known {
+		if first, known := t.since[f.Name]; known {
 			since[f.Name] = first
 		}
 	}
-	m.tunnel.since = since
-	return plan, m.withWireGuard(func(c *wgctrl.Client) error {
+	t.since = since
+	return plan, t.withWireGuard(func(c *wgctrl.Client) error {
 		device, err := c.Device(tunnelLink)
 		if err != nil {
 			return err
 		}
-		m.offerTunnel(offer{network: network, key: key.PublicKey(), port: uint16(device.ListenPort)})
+		t.advertise(offer{network: network, key: key.PublicKey(), port: uint16(device.ListenPort)})
 		plan = planTunnel(now, nodes, device.Peers, since)
 		change := wgtypes.Config{Peers: plan.peers}
 		if device.PrivateKey != key {
@@ -185,16 +221,17 @@ func (m *Manager) syncPeers(network netip.Prefix, remote []tunnelNode) (plan *tu
 	})
 }
 
-// ensureTunnel creates the interface. Its address is routedAddress, which no pod gets. The node sends from
+// ensureLink creates the interface. Its address is routedAddress, which no pod gets. The node sends from
 // it, so that replies return through the tunnel.
-func (m *Manager) ensureTunnel(node *netlink.Handle, remote []tunnelNode) (netlink.Link, error) {
+func (t *tunnel) ensureLink(node *netlink.Handle, remote []tunnelNode) (netlink.Link, error) {
 	mtu, overhead := remote[0].mtu, tunnelOverhead
+	hasIPv6 := t.podCIDR(nft.IPv6).IsValid()
 	for _, f := range remote {
-		if mtu = min(mtu, f.mtu); f.NodeIP.Is6() || m.HasIPv6() { // a dual-stack peer may choose either family
+		if mtu = min(mtu, f.mtu); f.NodeIP.Is6() || hasIPv6 { // a dual-stack peer may choose either family
 			overhead = tunnelOverhead6
 		}
 	}
-	if mtu -= overhead; m.HasIPv6() {
+	if mtu -= overhead; hasIPv6 {
 		mtu = max(mtu, minMTU6) // the outer packets are fragmented
 	}
 	link, err := node.LinkByName(tunnelLink)
@@ -216,11 +253,8 @@ func (m *Manager) ensureTunnel(node *netlink.Handle, remote []tunnelNode) (netli
 		}
 		link.Attrs().MTU = mtu
 	}
-	var ips []netip.Addr
-	for _, s := range m.configured() {
-		ips = append(ips, routedAddress(s.ipam.network()))
-	}
-	if err := m.inNode(func() error { return setInterface(tunnelLink, ips) }); err != nil {
+	ips := t.addresses()
+	if err := t.inNode(func() error { return setInterface(tunnelLink, ips) }); err != nil {
 		return nil, err
 	}
 	for _, ip := range ips {
@@ -228,18 +262,18 @@ func (m *Manager) ensureTunnel(node *netlink.Handle, remote []tunnelNode) (netli
 			return nil, fmt.Errorf("address of interface %s: %w", tunnelLink, err)
 		}
 	}
-	return link, m.setTunnelUp(node, link)
+	return link, t.setUp(node, link)
 }
 
-// setTunnelUp brings the interface up, on any free port if the default one is in use.
-func (m *Manager) setTunnelUp(node *netlink.Handle, link netlink.Link) error {
+// setUp brings the interface up, on any free port if the default one is in use.
+func (t *tunnel) setUp(node *netlink.Handle, link netlink.Link) error {
 	if link.Attrs().RawFlags&unix.IFF_UP != 0 {
 		return nil
 	}
 	err := unix.EADDRINUSE
 	for _, port := range []int{tunnelPort, 0} {
 		configure := func(c *wgctrl.Client) error { return c.ConfigureDevice(tunnelLink, wgtypes.Config{ListenPort: &port}) }
-		if failure := m.withWireGuard(configure); failure != nil {
+		if failure := t.withWireGuard(configure); failure != nil {
 			return failure
 		}
 		up := node.LinkSetUp(link)
@@ -250,7 +284,7 @@ func (m *Manager) setTunnelUp(node *netlink.Handle, link netlink.Link) error {
 	return err
 }
 
-func (m *Manager) tunnelRoutes(node *netlink.Handle, link netlink.Link, reached []NodeRoute, have []netlink.Route) error {
+func (t *tunnel) syncRoutes(node *netlink.Handle, link netlink.Link, reached []NodeRoute, have []netlink.Route) error {
 	var errs []error
 	index := link.Attrs().Index
 	wanted := map[string]bool{}
@@ -261,7 +295,7 @@ func (m *Manager) tunnelRoutes(node *netlink.Handle, link netlink.Link, reached 
 		if slices.ContainsFunc(have, there) {
 			continue
 		}
-		source := routedAddress(m.stackOf(r.PodCIDR.Addr()).ipam.network())
+		source := routedAddress(t.podCIDR(nft.FamilyOf(r.PodCIDR.Addr())))
 		route := &netlink.Route{LinkIndex: index, Dst: dst, Src: source.AsSlice(), Scope: netlink.SCOPE_LINK, Protocol: routeProtocol}
 		if err := node.RouteReplace(route); err != nil {
 			errs = append(errs, fmt.Errorf("route to %s through %s: %w", r.PodCIDR, tunnelLink, err))
@@ -279,9 +313,9 @@ func (m *Manager) tunnelRoutes(node *netlink.Handle, link netlink.Link, reached 
 }
 
 // withWireGuard calls fn with a WireGuard client in the node's namespace.
-func (m *Manager) withWireGuard(fn func(*wgctrl.Client) error) error {
+func (t *tunnel) withWireGuard(fn func(*wgctrl.Client) error) error {
 	var c *wgctrl.Client
-	err := m.inNode(func() (err error) {
+	err := t.inNode(func() (err error) {
 		c, err = wgctrl.New()
 		return err
 	})
@@ -313,10 +347,10 @@ func tunnelKey(path string) (key wgtypes.Key, err error) {
 	return key, nil
 }
 
-func (m *Manager) offerTunnel(o offer) {
-	m.tableMu.Lock()
-	defer m.tableMu.Unlock()
-	m.tunnel.offer, m.tunnel.port = o.String(), o.port
+func (t *tunnel) advertise(o offer) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.offer, t.port = o.String(), o.port
 }
 
 // networkOf is the network on which the machine has the address.
@@ -370,8 +404,8 @@ func (m *Manager) logRoutes(paths []*path) {
 		slices.Sort(unencrypted)
 		fields = append(fields, "public_but_unencrypted", someNames(slices.Compact(unencrypted)))
 	}
-	if summary := fmt.Sprint(fields...); summary != m.tunnel.logged {
-		m.tunnel.logged = summary
+	if summary := fmt.Sprint(fields...); summary != m.loggedRoutes {
+		m.loggedRoutes = summary
 		m.logger.Info("routes to the pods of other nodes", fields...)
 	}
 }
