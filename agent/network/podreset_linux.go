@@ -3,15 +3,12 @@ package network
 import (
 	"context"
 	"errors"
-	"fmt"
-	"io/fs"
 	"net/netip"
-	"os"
-	"strings"
 	"time"
 
 	"github.com/vishvananda/netns"
 
+	"github.com/shepherd-project/shepherd/agent/network/internal/tcpsockets"
 	"github.com/shepherd-project/shepherd/api/base/backoff"
 )
 
@@ -124,7 +121,7 @@ func awaitClosedSockets(ctx context.Context, path string) (closed bool, err erro
 	defer ns.Close()
 	err = inNetNS(ns, func() error {
 		for end := time.Now().Add(closeTimeout); ; backoff.Sleep(ctx, closeTimeout/20) {
-			open, err := hasTCPSockets()
+			open, err := tcpsockets.Any()
 			closed = err == nil && !open
 			if closed || err != nil || ctx.Err() != nil || time.Now().After(end) {
 				return err
@@ -132,22 +129,4 @@ func awaitClosedSockets(ctx context.Context, path string) (closed bool, err erro
 		}
 	})
 	return closed, err
-}
-
-// hasTCPSockets reads two counters of the thread's network namespace. A closed socket counts until its FIN is
-// acknowledged.
-func hasTCPSockets() (bool, error) {
-	for file, none := range map[string]string{"sockstat": "TCP: inuse 0", "sockstat6": "TCP6: inuse 0"} {
-		text, err := os.ReadFile("/proc/thread-self/net/" + file)
-		if errors.Is(err, fs.ErrNotExist) && file == "sockstat6" {
-			continue // a kernel without IPv6
-		}
-		if err != nil {
-			return false, fmt.Errorf("count the pod's sockets: %w", err)
-		}
-		if !strings.Contains(string(text), none) {
-			return true, nil
-		}
-	}
-	return false, nil
 }

@@ -1,4 +1,4 @@
-package network
+package tcpsockets
 
 import (
 	"encoding/binary"
