@@ -3,14 +3,10 @@ package restore
 import (
 	"context"
 	"errors"
-	"slices"
-	"time"
 
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/access"
-	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/dialogue"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/machine"
-	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/transfer"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/session"
 )
 
@@ -21,48 +17,11 @@ func (t *restore) announce(ctx context.Context) error {
 	if err := t.x.AnnounceAddresses(ctx, addresses, t.saved.Sites, t.saved.Services); err != nil {
 		return err
 	}
-	return session.Steps(ctx, t.announceData, t.planOwnership, t.announceProtections)
+	return session.Steps(ctx, t.announceData, t.planOwnership, t.revocations.announce)
 }
 
-// announceData covers volumes and imported images.
 func (t *restore) announceData(ctx context.Context) error {
-	deleted, err := t.deletedVolumes(ctx)
-	if err := errors.Join(err, t.readDisks(ctx)); err != nil {
-		return err
-	}
-	changed := slices.DeleteFunc(boundClaims(t.saved.Volumes, t.saved.Claims), func(v transfer.LocalVolume) bool {
-		l := t.disks.locate(v)
-		return keeps(v, l) && len(l.Unused) == 0 && l.Newest.InUse
-	})
-	if len(t.x.Heirs)+len(deleted)+len(changed) == 0 {
-		return nil
-	}
-	t.Show(planForeignVolumes(t.saved.Volumes, t.x.Heirs, t.Confirm || t.Rehearse))
-	volumes := t.x.PickVolumes(t.saved.Volumes, t.saved.Claims)
-	listing, cancel := context.WithTimeout(ctx, 30*time.Second)
-	defer cancel()
-	backups, enabled, unknown := t.backup.VolumeBackups(listing)
-	if !enabled {
-		t.announceUnsavedImages()
-	}
-	t.Show(planLaterClaims(t.saved.Claims, backups, t.backup.Header.Created))
-	t.disks.backups = backups
-	later, decided := t.disks.plan(t.x.Measurer(ctx, false))
-	t.Show(later)
-	volumes = slices.DeleteFunc(volumes, func(v transfer.LocalVolume) bool { return slices.Contains(decided, v.Name) })
-	present, errPresent := transfer.Arrived(ctx, volumes)
-	replicas, errReplicas := t.lostVolumes(ctx)
-	if err := errors.Join(errPresent, errReplicas); err != nil {
-		return err
-	}
-	replicas = slices.DeleteFunc(replicas, func(v transfer.LostVolume) bool { return slices.Contains(decided, v.Name) })
-	t.Show(planLostData(t.saved, volumes, present, replicas, backups, unknown, time.Now()))
-	return nil
-}
-
-// announceUnsavedImages knows only the images that were imported through the API.
-func (t *restore) announceUnsavedImages() {
-	dialogue.About(transfer.RecordedImages(t.saved.ConfigMaps, t.lostNodes()), t.Cost, "these imported images are in no backup: %s. Unless a node still has them, import them again with `sheepctl image import --all-nodes`")
+	return t.volumes.announce(ctx, t.lostNodes(), t.Confirm || t.Rehearse)
 }
 
 // planOwnership lets new nodes own VIPs before the restore is confirmed, if that can take none from the

@@ -2,44 +2,16 @@ package restore
 
 import (
 	"context"
-	"fmt"
 	"net"
 	"net/netip"
 
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/access"
-	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/machine"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/transfer"
-	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/session"
 )
 
 // apiAddressKey is the setting for a VIP that a server owns.
 const apiAddressKey = "api-address"
-
-// checkSharedAddresses finds an original whose servers are out of reach, but not its api-address or
-// VIP. The restored cluster's kubeconfigs would lead there, and the original would accept them.
-func (t *restore) checkSharedAddresses(ctx context.Context) error {
-	if len(t.Services(session.Serves)) > 0 || len(t.backup.Servers) == 0 {
-		return nil
-	}
-	first := t.First()
-	settings := machine.Merged(first.Kept, first.Host.Wanted[layout.Server])
-	for _, key := range []string{apiAddressKey, machine.VIPKey} {
-		ip, err := netip.ParseAddr(settings.Get(key))
-		if err != nil { // the machine's check explains a bad one
-			continue
-		}
-		address := withPortOf(ip, t.backup.Servers[0].Address)
-		runs, err := t.oldClusterResponds(ctx, address)
-		if err != nil {
-			return err
-		}
-		if runs {
-			return fmt.Errorf("the old cluster still responds at its %s %s: stop its servers. %s", key, address, toTest)
-		}
-	}
-	return nil
-}
 
 func withPortOf(ip netip.Addr, server string) string {
 	_, port, _ := net.SplitHostPort(server) // members have valid addresses

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"k8s.io/client-go/util/cert"
 
@@ -15,10 +16,23 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/backupcontent"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/dialogue"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/machine"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
+
+// content is the backup that is restored. All parts of a restore share it, and it is empty until open has read it.
+type content struct {
+	backup *backup.Backup
+	saved  backupcontent.Objects
+}
+
+// identity tells this backup from others.
+func (c *content) identity() string {
+	h := c.backup.Header
+	return fmt.Sprintf("%s %d %s", h.ClusterID, h.Revision, h.Created.Format(time.RFC3339Nano))
+}
 
 // fetch downloads a scheduled backup from the listed machine that has it. That needs no running server.
 func (t *restore) fetch(ctx context.Context) (err error) {

@@ -5,17 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"slices"
 
-	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/clusterfile"
-	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/access"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/install"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/machine"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/session"
-	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/kubeconfig"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
 )
 
@@ -43,7 +39,10 @@ func (t *restore) selectHosts(ctx context.Context) (err error) {
 	if err := errors.Join(errs...); err != nil {
 		return err
 	}
-	if err := session.Steps(ctx, t.blankRehearsals, t.checkMembers); err != nil {
+	if err := t.rehearsals.blank(ctx, t.Rehearse); err != nil {
+		return err
+	}
+	if err := t.checkMembers(ctx); err != nil {
 		return err
 	}
 	// An old server goes first: workers that are not listed know its address.
@@ -102,16 +101,16 @@ func (t *restore) plan(ctx context.Context) error {
 	}
 	first := t.First()
 	t.address = first.Joined.Address
-	t.old = t.Services(func(s *machine.Service) bool { return s.Role == layout.Server && (s.HasData() || machine.Listed(s)) })
-	checks := []session.Step{t.planSettings, t.sendBackup, t.checkUnlisted, t.planAPIAddress, t.planVIP, t.planNodes}
+	t.old.listed = t.Services(func(s *machine.Service) bool { return s.Role == layout.Server && (s.HasData() || machine.Listed(s)) })
+	checks := []session.Step{t.planSettings, t.sendBackup, t.old.checkUnlisted, t.planAPIAddress, t.planVIP, t.planNodes}
 	if t.Rehearse {
 		checks = []session.Step{t.planSettings, t.sendBackup, t.planNodes}
 	}
 	if err := session.Steps(ctx, checks...); err != nil {
 		return err
 	}
-	t.Show(planRollback(t.old, t.backup.Header.Created))
-	for _, s := range t.old {
+	t.Show(planRollback(t.old.listed, t.backup.Header.Created))
+	for _, s := range t.old.listed {
 		if machine.Listed(s) {
 			install.Renew(s)
 		}
@@ -174,75 +173,6 @@ func (t *restore) planPrograms(ctx context.Context, h *machine.Host) error {
 		s.Renewed = true
 	}
 	return nil
-}
-
-// checkUnlisted refuses to create a second cluster beside old servers that still run. It also notes their restore epoch.
-func (t *restore) checkUnlisted(ctx context.Context) error {
-	servers := slices.Clone(t.backup.Servers)
-	for _, s := range t.Services(session.Serves) {
-		var status wire.ClusterStatus
-		if s.Get(ctx, wire.PathStatus, &status) == nil { // a broken server knows no more than the backup
-			for _, m := range status.Members {
-				servers = append(servers, wire.Server{Name: m.Name, Address: m.Address})
-				t.oldEpoch = max(t.oldEpoch, m.Epoch)
-			}
-			break
-		}
-	}
-	asked := map[string]bool{}
-	for _, s := range t.old {
-		asked[s.Joined.Address] = true
-		asked[net.JoinHostPort(s.Host.Address, "9876")] = true
-	}
-	for _, s := range servers {
-		if t.former = append(t.former, s.Address); asked[s.Address] {
-			continue
-		}
-		asked[s.Address] = true
-		switch runs, err := t.oldClusterResponds(ctx, s.Address); {
-		case err != nil:
-			return err
-		case runs:
-			return fmt.Errorf("the old server %s at %s still runs, and is not listed. It would form a second cluster: list it, or stop it with `systemctl disable --now shepherd-server`. %s", s.Name, s.Address, toTest)
-		}
-		t.Cost("the old server %s at %s is not listed and does not respond. Make sure that it is off and stays off, or there will be two clusters", s.Name, s.Address)
-	}
-	return session.Steps(ctx, t.checkSharedAddresses, t.checkKubeconfig)
-}
-
-// toTest ends each refusal to restore beside the original.
-const toTest = "To test the backup beside that cluster, give --rehearse"
-
-// checkKubeconfig finds an original at an address that the backup does not have, such as a public one. If a listed
-// server runs, any address may lead to that.
-func (t *restore) checkKubeconfig(ctx context.Context) error {
-	addresses, err := kubeconfig.Addresses(t.Kubeconfig, t.backup.Header.ClusterID)
-	if err != nil || len(t.Services(session.Serves)) > 0 {
-		return err
-	}
-	return machine.Each(addresses, func(address string) error {
-		if !slices.Contains(t.former, address) && access.RespondsHere(ctx, t.Connection, address, t.backup.CA) {
-			return fmt.Errorf("the old cluster still responds at %s, which %s has: list its servers, or stop them. %s", address, t.Kubeconfig, toTest)
-		}
-		return ctx.Err()
-	})
-}
-
-// oldClusterResponds asks from this machine and from the first server's, and counts only servers of the backup's cluster.
-func (t *restore) oldClusterResponds(ctx context.Context, address string) (bool, error) {
-	fromHere := make(chan bool, 1)
-	go func() { fromHere <- access.RespondsHere(ctx, t.Connection, address, t.backup.CA) }()
-	conn, err := t.First().Host.DialTLS(ctx, address, t.backup.CA.RecognizingConfig())
-	if err == nil {
-		_ = conn.Close() // the handshake was the question
-	}
-	if <-fromHere || err == nil {
-		return true, nil
-	}
-	if errors.Is(err, machine.ErrNoServer) {
-		return false, ctx.Err()
-	}
-	return false, err
 }
 
 func (t *restore) planSettings(context.Context) (err error) {

@@ -133,7 +133,7 @@ func replicatedCopies(ctx context.Context, s *machine.Service) ([]volumemove.Dir
 }
 
 // readDisks covers the listed machines. A lost node has no directories.
-func (t *restore) readDisks(ctx context.Context) (err error) {
+func (t *volumeRestore) readDisks(ctx context.Context) (err error) {
 	t.disks = newDisks(t.saved, t.backup.Header)
 	t.x.HasAsked = t.disks.hasAsked
 	for old := range t.x.Heirs {
@@ -154,7 +154,7 @@ func (t *restore) readDisks(ctx context.Context) (err error) {
 const reconnectTimeout = 20 * time.Second
 
 // askAgents covers the other nodes. It waits longer than reconnectTimeout only while a claim's directory is not found.
-func (t *restore) askAgents(ctx context.Context, claims []transfer.LocalVolume) error {
+func (t *volumeRestore) askAgents(ctx context.Context, claims []transfer.LocalVolume) error {
 	d := t.disks
 	began := time.Now()
 	// After the timeout, a node stays unseen, and the result says so.

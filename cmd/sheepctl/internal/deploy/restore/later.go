@@ -32,7 +32,7 @@ import (
 //  4. releaseVolumes   lets pods start on local volumes. The restored state holds them all, also on unlisted nodes
 
 // contestedAgents returns the listed agents that have a directory on which no pod may start yet.
-func (t *restore) contestedAgents() (agents []*machine.Service) {
+func (t *volumeRestore) contestedAgents() (agents []*machine.Service) {
 	d := t.disks
 	for _, v := range boundClaims(t.saved.Volumes, t.saved.Claims) {
 		if !d.mustHold(v, d.locate(v)) {
@@ -48,7 +48,7 @@ func (t *restore) contestedAgents() (agents []*machine.Service) {
 }
 
 // openClaims returns those of the restored cluster, unless an operator has chosen their data meanwhile.
-func (t *restore) openClaims(ctx context.Context) ([]transfer.LocalVolume, error) {
+func (t *volumeRestore) openClaims(ctx context.Context) ([]transfer.LocalVolume, error) {
 	all, errVolumes := machine.ListOf[corev1.PersistentVolume](ctx, t.First(), objects.VolumesPath)
 	claims, errClaims := machine.ListOf[corev1.PersistentVolumeClaim](ctx, t.First(), "/api/v1/persistentvolumeclaims")
 	bound := boundClaims(all, claims)
@@ -67,7 +67,7 @@ func (t *restore) openClaims(ctx context.Context) ([]transfer.LocalVolume, error
 }
 
 // holdContested precedes the agents' start. It leaves a claim whose node is not listed to followSwitches.
-func (t *restore) holdContested(ctx context.Context) error {
+func (t *volumeRestore) holdContested(ctx context.Context) error {
 	if t.disks == nil {
 		if err := t.readDisks(ctx); err != nil {
 			return err
@@ -84,7 +84,7 @@ func (t *restore) holdContested(ctx context.Context) error {
 }
 
 // followSwitches precedes all fills.
-func (t *restore) followSwitches(ctx context.Context, epoch uint64) error {
+func (t *volumeRestore) followSwitches(ctx context.Context, epoch uint64) error {
 	claims, err := t.openClaims(ctx)
 	if err != nil {
 		return err
@@ -120,7 +120,7 @@ func (t *restore) followSwitches(ctx context.Context, epoch uint64) error {
 }
 
 // releaseVolumes leaves out those that were not seen. Their directories may be older than another copy or a backup.
-func (t *restore) releaseVolumes(ctx context.Context) error {
+func (t *volumeRestore) releaseVolumes(ctx context.Context) error {
 	all, err := machine.ListOf[corev1.PersistentVolume](ctx, t.First(), objects.VolumesPath)
 	for _, v := range all {
 		isMarked := volumemove.WaitOf(&v).Has(volumemove.WaitUncompared)
@@ -131,7 +131,7 @@ func (t *restore) releaseVolumes(ctx context.Context) error {
 	return err
 }
 
-func (t *restore) decide(ctx context.Context, v transfer.LocalVolume, l claimdata.Location) error {
+func (t *volumeRestore) decide(ctx context.Context, v transfer.LocalVolume, l claimdata.Location) error {
 	if v.Waits() && !keeps(v, l) {
 		seen := claimdata.Evidence{Directories: t.disks.all(), Unseen: t.disks.isUnseen}
 		l = seen.Resume(l, volumemove.WaitOf(v.PersistentVolume).Choice)
@@ -160,13 +160,15 @@ func (t *restore) decide(ctx context.Context, v transfer.LocalVolume, l claimdat
 	return t.restartUsers(ctx, &corev1.PersistentVolumeClaim{ObjectMeta: v.Owner})
 }
 
-func (t *restore) choiceFor(ctx context.Context, v transfer.LocalVolume, on volumemove.Place, l claimdata.Location) *volumemove.Choice {
+func (t *volumeRestore) choiceFor(
+	ctx context.Context, v transfer.LocalVolume, on volumemove.Place, l claimdata.Location,
+) *volumemove.Choice {
 	isReplicated := replica.Is(t.disks.savedVolume(v))
 	return l.Choice(claimdata.Waiting{Claim: v.Claim, On: on, Replicated: isReplicated, Measure: t.x.Measurer(ctx, true)})
 }
 
 // hold takes a claim from a volume on which its pods could start.
-func (t *restore) hold(ctx context.Context, v transfer.LocalVolume, l claimdata.Location) error {
+func (t *volumeRestore) hold(ctx context.Context, v transfer.LocalVolume, l claimdata.Location) error {
 	client, errClient := t.x.VolumeClient(io.Discard)
 	nodes, errNodes := t.Nodes(ctx)
 	if err := errors.Join(errClient, errNodes); err != nil {
@@ -194,7 +196,7 @@ func holdersOf(v *corev1.PersistentVolume) []string {
 }
 
 // nodeToWaitOn prefers one that has had the claim, and that can be filled from the backup now.
-func (t *restore) nodeToWaitOn(v transfer.LocalVolume, nodes []corev1.Node) string {
+func (t *volumeRestore) nodeToWaitOn(v transfer.LocalVolume, nodes []corev1.Node) string {
 	own := holdersOf(v.PersistentVolume)
 	existing := dialogue.Collect(nodes, func(n corev1.Node) (string, bool) { return n.Name, true })
 	for _, node := range slices.Concat(own, existing) {
@@ -207,7 +209,7 @@ func (t *restore) nodeToWaitOn(v transfer.LocalVolume, nodes []corev1.Node) stri
 }
 
 // holdBack keeps a claim from getting its backup, if its node lacks the directory or refuses it.
-func (t *restore) holdBack(ctx context.Context, v transfer.LocalVolume, l claimdata.Location) {
+func (t *volumeRestore) holdBack(ctx context.Context, v transfer.LocalVolume, l claimdata.Location) {
 	on := v.Place()
 	if heir := t.x.Heirs[v.Old]; heir != nil {
 		on.Node = heir.Name()
@@ -227,7 +229,7 @@ func (t *restore) holdBack(ctx context.Context, v transfer.LocalVolume, l claimd
 }
 
 // adopt gives a claim its newest directory. If that fails, the claim waits.
-func (t *restore) adopt(ctx context.Context, v transfer.LocalVolume, l claimdata.Location) error {
+func (t *volumeRestore) adopt(ctx context.Context, v transfer.LocalVolume, l claimdata.Location) error {
 	newest := *l.Newest
 	client, err := t.x.VolumeClient(io.Discard)
 	if err != nil {
@@ -262,7 +264,7 @@ func (t *restore) adopt(ctx context.Context, v transfer.LocalVolume, l claimdata
 }
 
 // repinUsers lets the backup's workloads follow a claim to a node that they do not select.
-func (t *restore) repinUsers(ctx context.Context, v transfer.LocalVolume, to string) error {
+func (t *volumeRestore) repinUsers(ctx context.Context, v transfer.LocalVolume, to string) error {
 	node, err := t.ReadNode(ctx, to)
 	if err != nil {
 		return machine.UnlessAbsent(err) // the adoption reports that

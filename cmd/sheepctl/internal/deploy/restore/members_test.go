@@ -81,8 +81,7 @@ func TestReplicatedMemberWaitsBesideLiveMembers(t *testing.T) {
 		"lost lost lost": {"db-0", "db-1", "db-2"},
 	} {
 		d := deploytest.NewDatabase()
-		r := &restore{Connection: d.Begin(), switched: map[string]bool{}}
-		r.x = transfer.New(r.Connection)
+		r := newVolumeRestore(transfer.New(d.Begin()), &content{})
 		r.x.Members.Sets = d.Sets()
 		replicas := lostReplicas(d, words)
 		r.x.Members.AddReplicas(replicas)

@@ -27,30 +27,40 @@ const (
 	stateTimeout = 2 * time.Minute
 )
 
-// announceProtections lists the revocations that stay in force.
-func (t *restore) announceProtections(ctx context.Context) error {
-	t.serverDirs = map[*machine.Host]string{}
+// revocations finds what the old servers have revoked since the backup, so that the restore keeps that in force.
+type revocations struct {
+	*session.Connection
+	*content
+
+	serverDirs    map[*machine.Host]string // the data directories, as they were before any was set aside
+	planned       []backup.LaterState      // the states that the plan has read
+	revivesGrants bool                     // the plan has warned of that
+}
+
+// announce lists the revocations that stay in force.
+func (r *revocations) announce(ctx context.Context) error {
+	r.serverDirs = map[*machine.Host]string{}
 	byLeader := map[string]backup.LaterState{}
 	var states []backup.LaterState
-	for _, h := range t.Hosts { // one at a time, because reading a log takes memory and space from a server that runs
+	for _, h := range r.Hosts { // one at a time, because reading a log takes memory and space from a server that runs
 		server := h.Services[layout.Server]
-		t.serverDirs[h] = server.DataDir()
+		r.serverDirs[h] = server.DataDir()
 		var files []string
-		if !t.askRunning(ctx, server, byLeader) {
+		if !r.askRunning(ctx, server, byLeader) {
 			files = server.IdentityFiles()
 		}
-		found, err := t.readOldServers(ctx, h, files)
+		found, err := r.readOldServers(ctx, h, files)
 		if err != nil {
 			return err
 		}
 		states = append(states, found...)
 	}
 	states = slices.AppendSeq(states, maps.Values(byLeader))
-	t.planned = states
-	p := t.backup.Protections(states)
-	t.Show(planProtections(p, states, t.First().Host.Version))
-	if t.revivesGrants = len(t.saved.Grants) > 0 && p.Unknown != nil; t.revivesGrants {
-		t.Say("%s", t.grantWarning())
+	r.planned = states
+	p := r.backup.Protections(states)
+	r.Show(planProtections(p, states, r.First().Host.Version))
+	if r.revivesGrants = len(r.saved.Grants) > 0 && p.Unknown != nil; r.revivesGrants {
+		r.Say("%s", r.grantWarning())
 	}
 	return nil
 }
@@ -81,7 +91,7 @@ func planProtections(p backup.Protections, states []backup.LaterState, release s
 }
 
 // askRunning reports whether a server follows a leader whose state is known. It downloads that state once.
-func (t *restore) askRunning(ctx context.Context, s *machine.Service, byLeader map[string]backup.LaterState) bool {
+func (r *revocations) askRunning(ctx context.Context, s *machine.Service, byLeader map[string]backup.LaterState) bool {
 	var status wire.ClusterStatus
 	if !session.Serves(s) || s.Get(ctx, wire.PathStatus, &status) != nil || status.Leader == "" {
 		return false
@@ -102,8 +112,8 @@ func (t *restore) askRunning(ctx context.Context, s *machine.Service, byLeader m
 }
 
 // readOldServers does not fail for a broken disk, which may be the reason for the restore.
-func (t *restore) readOldServers(ctx context.Context, h *machine.Host, files []string) ([]backup.LaterState, error) {
-	request := t.backup.OldServersOn(t.serverDirs[h])
+func (r *revocations) readOldServers(ctx context.Context, h *machine.Host, files []string) ([]backup.LaterState, error) {
+	request := r.backup.OldServersOn(r.serverDirs[h])
 	request.Files = files
 	states, err := machine.Query(ctx, h, remote.ReadOldServers, request)
 	if machine.FailedThere(err) {
@@ -116,38 +126,39 @@ func (t *restore) readOldServers(ctx context.Context, h *machine.Host, files []s
 	return states, err
 }
 
-// sendLaterStates gives the first server what all stopped servers know. It returns the arguments for `backup restore`.
-func (t *restore) sendLaterStates(ctx context.Context) ([]string, error) {
-	first := t.First().Host
-	if t.Rehearse || machine.Older(first.Version, firstMergingRelease) {
-		return nil, nil
+// sendLaterStates gives the first server what all stopped servers know. It returns the arguments for `backup restore`,
+// and the objects that will differ from the backup's.
+func (r *revocations) sendLaterStates(ctx context.Context) (args, protected []string, err error) {
+	first := r.First().Host
+	if machine.Older(first.Version, firstMergingRelease) {
+		return nil, nil, nil
 	}
-	found := make([][]backup.LaterState, len(t.Hosts))
-	err := machine.Each(t.Hosts, func(h *machine.Host) (err error) {
-		found[slices.Index(t.Hosts, h)], err = t.readOldServers(ctx, h, nil)
+	found := make([][]backup.LaterState, len(r.Hosts))
+	err = machine.Each(r.Hosts, func(h *machine.Host) (err error) {
+		found[slices.Index(r.Hosts, h)], err = r.readOldServers(ctx, h, nil)
 		return err
 	})
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	states := withPlanned(slices.Concat(found...), t.planned)
+	states := withPlanned(slices.Concat(found...), r.planned)
 	if len(states) == 0 {
-		return nil, nil
+		return nil, nil, nil
 	}
 	for _, s := range states {
 		if err := s.Err(); err != nil {
-			t.Say("warning: %v", err)
+			r.Say("warning: %v", err)
 		}
 	}
-	for _, key := range t.backup.Protections(states).Changed {
-		t.decided.Protected = append(t.decided.Protected, key.String())
+	for _, key := range r.backup.Protections(states).Changed {
+		protected = append(protected, key.String())
 	}
 	text, err := json.Marshal(states)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	file := first.Stage + "/later-states"
-	return []string{"--later-states", file}, first.Write(ctx, file, string(text))
+	return []string{"--later-states", file}, protected, first.Write(ctx, file, string(text))
 }
 
 // withPlanned adds the states that the plan could read, so that its promises hold if a disk cannot be read now.
@@ -156,7 +167,7 @@ func withPlanned(stopped, planned []backup.LaterState) []backup.LaterState {
 	return slices.Concat(stopped, readable)
 }
 
-func (t *restore) grantWarning() string {
+func (r *revocations) grantWarning() string {
 	return fmt.Sprintf("warning: the restore makes these access grants valid, even if they were revoked since the backup: %s. End one with `sheepctl access revoke NAME`",
-		strings.Join(slices.Sorted(maps.Keys(t.saved.Grants)), ", "))
+		strings.Join(slices.Sorted(maps.Keys(r.saved.Grants)), ", "))
 }

@@ -36,7 +36,7 @@ func (t *restore) checkSpares(ctx context.Context) error {
 	for _, h := range t.Hosts {
 		for _, role := range layout.Roles {
 			s := h.Services[role]
-			if s.HasData() && s.Joined.ClusterID != t.rehearsalID {
+			if s.HasData() && s.Joined.ClusterID != t.rehearsals.continuedID {
 				errs = append(errs, fmt.Errorf("%s is %s %s of cluster %s, and a rehearsal needs spare machines: list another one",
 					h.Label, role, s.Name(), s.Joined.ClusterID))
 			}

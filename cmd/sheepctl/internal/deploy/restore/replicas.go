@@ -25,7 +25,7 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/succession"
 )
 
-func (t *restore) lostVolumes(ctx context.Context) (all []transfer.LostVolume, err error) {
+func (t *volumeRestore) lostVolumes(ctx context.Context) (all []transfer.LostVolume, err error) {
 	for i := range t.saved.Volumes {
 		volume := &t.saved.Volumes[i]
 		r, err := replica.Of(volume)
@@ -63,7 +63,7 @@ func (t *restore) lostVolumes(ctx context.Context) (all []transfer.LostVolume, e
 }
 
 // findLostMembers precedes all fills, because a set may have both local and replicated volumes.
-func (t *restore) findLostMembers(ctx context.Context) error {
+func (t *volumeRestore) findLostMembers(ctx context.Context) error {
 	volumes, err := t.lostVolumes(ctx)
 	t.x.Members.Sets = t.saved.Sets
 	t.x.Members.AddReplicas(volumes)
@@ -71,7 +71,7 @@ func (t *restore) findLostMembers(ctx context.Context) error {
 }
 
 // fillReplicas gives a new volume to each claim that has lost both copies. The servers fill it, and replicate it.
-func (t *restore) fillReplicas(ctx context.Context) error {
+func (t *volumeRestore) fillReplicas(ctx context.Context) error {
 	volumes, err := t.lostVolumes(ctx)
 	volumes = slices.DeleteFunc(volumes, func(v transfer.LostVolume) bool { return v.Survivor != "" })
 	if err != nil || len(volumes) == 0 {
@@ -80,7 +80,7 @@ func (t *restore) fillReplicas(ctx context.Context) error {
 	return t.fillFromCatalog(ctx, volumes)
 }
 
-func (t *restore) fillFromCatalog(ctx context.Context, volumes []transfer.LostVolume) error {
+func (t *volumeRestore) fillFromCatalog(ctx context.Context, volumes []transfer.LostVolume) error {
 	backups, unlisted := t.x.AwaitCatalog(ctx)
 	for _, v := range volumes {
 		t.x.Of(v.String()).Absent = true
@@ -100,7 +100,7 @@ func (t *restore) fillFromCatalog(ctx context.Context, volumes []transfer.LostVo
 	return ctx.Err()
 }
 
-func (t *restore) fillReplica(ctx context.Context, v transfer.LostVolume, b volumebackup.Backup) error {
+func (t *volumeRestore) fillReplica(ctx context.Context, v transfer.LostVolume, b volumebackup.Backup) error {
 	volume, err := t.volumeOf(ctx, v)
 	if err != nil {
 		return err
@@ -126,7 +126,7 @@ func (t *restore) fillReplica(ctx context.Context, v transfer.LostVolume, b volu
 }
 
 // restartUsers ends the pods of a claim that has just got another volume. One that runs would go on with the old one.
-func (t *restore) restartUsers(ctx context.Context, claim *corev1.PersistentVolumeClaim) error {
+func (t *volumeRestore) restartUsers(ctx context.Context, claim *corev1.PersistentVolumeClaim) error {
 	volume, errVolume := t.volumeOf(ctx, transfer.LostVolume{Claim: claim})
 	pods, errPods := t.Pods(ctx)
 	if err := errors.Join(errVolume, errPods); err != nil {
@@ -139,7 +139,7 @@ func (t *restore) restartUsers(ctx context.Context, claim *corev1.PersistentVolu
 }
 
 // restartPods ends those of the pods that use a claim, and creates the ones without a controller again.
-func (t *restore) restartPods(ctx context.Context, claim *corev1.PersistentVolumeClaim, pods []corev1.Pod) error {
+func (t *volumeRestore) restartPods(ctx context.Context, claim *corev1.PersistentVolumeClaim, pods []corev1.Pod) error {
 	for _, old := range pods {
 		if old.Namespace != claim.Namespace || wire.PodFinished(&old) || !slices.Contains(wire.PersistentClaims(&old), claim.Name) {
 			continue
@@ -158,7 +158,7 @@ func (t *restore) restartPods(ctx context.Context, claim *corev1.PersistentVolum
 }
 
 // volumeOf returns the volume that the claim has now.
-func (t *restore) volumeOf(ctx context.Context, v transfer.LostVolume) (*corev1.PersistentVolume, error) {
+func (t *volumeRestore) volumeOf(ctx context.Context, v transfer.LostVolume) (*corev1.PersistentVolume, error) {
 	var claim corev1.PersistentVolumeClaim
 	path := "/api/v1/namespaces/" + v.Claim.Namespace + "/persistentvolumeclaims/" + v.Claim.Name
 	if err := t.First().Get(ctx, path, &claim); err != nil {
@@ -168,7 +168,7 @@ func (t *restore) volumeOf(ctx context.Context, v transfer.LostVolume) (*corev1.
 	return volume, t.First().Get(ctx, "/api/v1/persistentvolumes/"+claim.Spec.VolumeName, volume)
 }
 
-func (t *restore) checkReplicas(ctx context.Context) (results []transfer.Result, err error) {
+func (t *volumeRestore) checkReplicas(ctx context.Context) (results []transfer.Result, err error) {
 	volumes, err := t.lostVolumes(ctx)
 	if err != nil || len(volumes) == 0 {
 		return nil, err
@@ -196,7 +196,7 @@ func (t *restore) checkReplicas(ctx context.Context) (results []transfer.Result,
 
 // checkCopies wants an up-to-date copy of each replicated volume that checkReplicas has not given up. Until then its
 // pods cannot write, whatever their status says.
-func (t *restore) checkCopies(ctx context.Context) (results []transfer.Result, err error) {
+func (t *volumeRestore) checkCopies(ctx context.Context) (results []transfer.Result, err error) {
 	volumes, err := machine.ListOf[corev1.PersistentVolume](ctx, t.First(), objects.VolumesPath)
 	for i := range volumes {
 		r, invalid := replica.Of(&volumes[i])

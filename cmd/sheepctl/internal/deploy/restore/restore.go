@@ -2,6 +2,7 @@
 //
 //	backup.go, source.go          the backup, and the bucket from which it came
 //	check.go, plan.go             the checks before the first change; announce.go prints their results
+//	oldcluster.go                 whether servers of the old cluster still run
 //	lineage.go, succession.go     which machine follows which old one
 //	repeat.go                     whether an unfinished restore may be continued
 //	namesakes.go                  a machine that a later run lists in place of another with its name
@@ -69,39 +70,31 @@ type restore struct {
 
 	Options
 	lineage
+	*content
 	installer *install.Installer
-	backup    *backup.Backup
-	retarget  *backup.Change // for its schedule, or nil
-	saved     backupcontent.Objects
 	x         *transfer.Transfer
-	disks     *disks          // nil until they are read
-	switched  map[string]bool // the claims that the restore has taken from the backup's volumes
-	unseen    []string        // the volumes on nodes that have not responded, and may return
-	scratch   string          // directory of a downloaded backup
+	retarget  *backup.Change // for the backup's schedule, or nil
+	scratch   string         // directory of a downloaded backup
+
+	// These parts have their own state, and do not know the restore.
+	old         *oldCluster
+	rehearsals  *earlierRehearsals
+	revocations *revocations
+	volumes     *volumeRestore
 
 	continued           bool // an interrupted run has restored the first server
 	confirmed, vipWorks bool
-	revivesGrants       bool
 	kept                []string // the lost nodes that cannot be removed yet
 
-	rehearsalID string             // of the unfinished rehearsal that this one continues
-	ended       []*machine.Service // of earlier rehearsals, as they were found
-
-	old      []*machine.Service // the servers whose data is set aside
-	oldEpoch uint64             // their restore epoch; 0 if none of them responds
-	address  string             // at which the first server was a member
-	former   []string           // the endpoints of all old servers
-	released []string           // the nodes whose machines have another key than in the backup
-	outdated []*machine.Host    // the machines whose programs are replaced
-
-	serverDirs map[*machine.Host]string // the data directories, as they were before any was set aside
-	planned    []backup.LaterState      // the states that the plan has read
+	address  string          // at which the first server was a member
+	released []string        // the nodes whose machines have another key than in the backup
+	outdated []*machine.Host // the machines whose programs are replaced
 }
 
 // Run rebuilds a cluster from a backup, on its old machines or on blank ones.
 func Run(ctx context.Context, o session.Options, options Options) (err error) {
 	run := o.Begin()
-	t := &restore{Connection: run.Connection, removals: run.Removals, Options: options, switched: map[string]bool{}}
+	t := &restore{Connection: run.Connection, removals: run.Removals, Options: options, content: &content{}}
 	defer func() { err = errors.Join(err, os.RemoveAll(t.scratch)) }()
 	t.Restoring = true
 	t.installer = install.New(run.Removals, run.Lock)
@@ -110,6 +103,10 @@ func Run(ctx context.Context, o session.Options, options Options) (err error) {
 	if err := cmp.Or(err, kubeconfig.Check(t.Kubeconfig)); err != nil {
 		return err
 	}
+	t.old = &oldCluster{Connection: t.Connection, content: t.content, kubeconfig: t.Kubeconfig}
+	t.rehearsals = &earlierRehearsals{Connection: t.Connection, content: t.content}
+	t.revocations = &revocations{Connection: t.Connection, content: t.content}
+	t.volumes = newVolumeRestore(t.x, t.content)
 	if t.Rehearse {
 		if len(t.Servers)+len(t.Machines) == 0 {
 			return errors.New("a rehearsal needs spare machines: list them as x,y, or give --servers and --workers")
@@ -135,9 +132,9 @@ func Run(ctx context.Context, o session.Options, options Options) (err error) {
 	return run.Execute(ctx, session.Command{ReplacesPrograms: true,
 		Choose: choose,
 		Plan:   []session.Step{t.planOrContinue},
-		Act: []session.Step{t.eraseRehearsals, t.replaceState, t.installer.StartFirst, t.useSource, t.refuseUndeclaredTest,
-			t.holdVolumes, t.holdContested, t.reassignNames, t.installer.RecertifyAgents, t.installer.AddServers, t.reconnectAgents,
-			t.join, t.saveKubeconfig, t.takeOver, t.prove, t.conclude},
+		Act: []session.Step{t.rehearsals.erase, t.replaceState, t.installer.StartFirst, t.useSource, t.refuseUndeclaredTest,
+			t.volumes.holdVolumes, t.volumes.holdContested, t.reassignNames, t.installer.RecertifyAgents, t.installer.AddServers,
+			t.reconnectAgents, t.join, t.saveKubeconfig, t.takeOver, t.prove, t.conclude},
 		Verify: []session.Step{t.installer.FinishUp},
 	})
 }
@@ -148,7 +145,7 @@ func (t *restore) saveKubeconfig(ctx context.Context) error {
 			return err
 		}
 	}
-	return access.SaveKubeconfig(ctx, t.Connection, t.Kubeconfig, t.former...)
+	return access.SaveKubeconfig(ctx, t.Connection, t.Kubeconfig, t.old.endpoints...)
 }
 
 // refuseRunning keeps an empty shell variable from turning a restore onto other machines into the rollback of the original.
@@ -199,7 +196,7 @@ func (t *restore) replaceState(ctx context.Context) error {
 	if t.continued {
 		return nil
 	}
-	return session.Steps(ctx, t.retire, t.stopUnsafeAgents, t.awaitLeases, t.restoreFirst)
+	return session.Steps(ctx, t.retire, t.volumes.stopUnsafeAgents, t.awaitLeases, t.restoreFirst)
 }
 
 func (t *restore) conclude(ctx context.Context) error {
@@ -222,12 +219,6 @@ func (t *restore) conclude(ctx context.Context) error {
 func (t *restore) join(ctx context.Context) error {
 	t.installer.Interim = true
 	return t.installer.Apply(ctx)
-}
-
-// identity tells this backup from others.
-func (t *restore) identity() string {
-	h := t.backup.Header
-	return fmt.Sprintf("%s %d %s", h.ClusterID, h.Revision, h.Created.Format(time.RFC3339Nano))
 }
 
 // begun reports whether an interrupted run has restored the first server already. It then plans
@@ -265,7 +256,7 @@ func (t *restore) begun(ctx context.Context) (bool, error) {
 
 // retire stops all old servers before any data is moved, so that none goes on alone.
 func (t *restore) retire(ctx context.Context) error {
-	if err := machine.Each(t.old, func(s *machine.Service) error { return s.Stop(ctx) }); err != nil {
+	if err := machine.Each(t.old.listed, func(s *machine.Service) error { return s.Stop(ctx) }); err != nil {
 		return err
 	}
 	for _, h := range t.outdated {
@@ -273,7 +264,7 @@ func (t *restore) retire(ctx context.Context) error {
 			return err
 		}
 	}
-	return machine.Each(t.old, func(s *machine.Service) error {
+	return machine.Each(t.old.listed, func(s *machine.Service) error {
 		if !machine.Listed(s) {
 			return s.SetAside(ctx, false)
 		}
@@ -303,9 +294,12 @@ func (t *restore) restoreFirst(ctx context.Context) error {
 	first := t.First()
 	h := first.Host
 	h.Say("restoring the backup as server %s", first.Name())
-	laterStates, err := t.sendLaterStates(ctx)
-	if err != nil {
-		return err
+	var laterStates []string
+	if !t.Rehearse {
+		var err error
+		if laterStates, t.decided.Protected, err = t.revocations.sendLaterStates(ctx); err != nil {
+			return err
+		}
 	}
 	decided, err := json.Marshal(t.decided)
 	if err != nil {
@@ -325,8 +319,8 @@ func (t *restore) restoreFirst(ctx context.Context) error {
 	}
 	// The default epoch exceeds only that of the backup. If the clock has not passed the epoch of the
 	// old servers, the agents would see a rollback instead of a restore.
-	if t.oldEpoch > t.backup.Header.Epoch {
-		epoch := consensus.NextEpoch(t.oldEpoch, h.Now())
+	if t.old.epoch > t.backup.Header.Epoch {
+		epoch := consensus.NextEpoch(t.old.epoch, h.Now())
 		args = append(args, "--epoch", strconv.FormatUint(epoch, 10))
 	}
 	restore := remote.Marked{

@@ -11,47 +11,57 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/machine"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/transfer"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/session"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
 
 // A machine that still has a rehearsal counts as blank. The plan does not see its files, and the first action removes them.
 
-// blankRehearsals spares only an unfinished rehearsal of this backup, if this run is a rehearsal too.
-func (t *restore) blankRehearsals(ctx context.Context) error {
-	rehearsing := t.Services(func(s *machine.Service) bool { return pki.IsRehearsal(s.Joined.ClusterID) })
+// earlierRehearsals are those that the listed machines still have.
+type earlierRehearsals struct {
+	*session.Connection
+	*content
+
+	continuedID string             // the cluster ID of the unfinished rehearsal that this run continues
+	ended       []*machine.Service // of the others, as they were found
+}
+
+// blank spares only an unfinished rehearsal of this backup, if this run is a rehearsal too.
+func (e *earlierRehearsals) blank(ctx context.Context, rehearses bool) error {
+	rehearsing := e.Services(func(s *machine.Service) bool { return pki.IsRehearsal(s.Joined.ClusterID) })
 	for _, s := range rehearsing {
-		if !t.Rehearse || s.Role != layout.Server {
+		if !rehearses || s.Role != layout.Server {
 			continue
 		}
 		marker, err := s.Host.Read(ctx, s.DataDir()+"/"+machine.RestoreMarker)
 		if err != nil {
 			return err
 		}
-		if strings.HasPrefix(marker, t.identity()+"\n") {
-			t.rehearsalID = s.Joined.ClusterID
+		if strings.HasPrefix(marker, e.identity()+"\n") {
+			e.continuedID = s.Joined.ClusterID
 		}
 	}
 	for _, s := range rehearsing {
-		if s.Joined.ClusterID == t.rehearsalID {
+		if s.Joined.ClusterID == e.continuedID {
 			continue
 		}
 		if s.Host.EndedRehearsal == "" {
 			s.Host.Say("its earlier rehearsal will be erased")
 		}
 		s.Host.EndedRehearsal = s.Joined.ClusterID
-		t.ended = append(t.ended, new(*s))
+		e.ended = append(e.ended, new(*s))
 		s.Joined, s.Settings, s.Config, s.Running = machine.Membership{}, layout.Settings{}, "", ""
 	}
-	for _, s := range t.Services(func(s *machine.Service) bool { return s.Host.EndedRehearsal != "" }) {
+	for _, s := range e.Services(func(s *machine.Service) bool { return s.Host.EndedRehearsal != "" }) {
 		s.Renewed = true // the rehearsal still has its ports
 	}
 	return nil
 }
 
-// eraseRehearsals makes a service blank last, so that a repeated run finds what an interrupt has left.
-func (t *restore) eraseRehearsals(ctx context.Context) error {
-	return machine.Each(machine.HostsOf(t.ended), func(h *machine.Host) error {
-		for _, s := range slices.DeleteFunc(slices.Clone(t.ended), func(s *machine.Service) bool { return s.Host != h }) {
+// erase makes a service blank last, so that a repeated run finds what an interrupt has left.
+func (e *earlierRehearsals) erase(ctx context.Context) error {
+	return machine.Each(machine.HostsOf(e.ended), func(h *machine.Host) error {
+		for _, s := range slices.DeleteFunc(slices.Clone(e.ended), func(s *machine.Service) bool { return s.Host != h }) {
 			if err := s.Stop(ctx); err != nil {
 				return err
 			}

@@ -81,19 +81,19 @@ func (t *restore) takeOver(ctx context.Context) error {
 	if err := t.allowVIPs(ctx, epoch); err != nil {
 		return err
 	}
-	if err := t.followSwitches(ctx, epoch); err != nil {
+	if err := t.volumes.followSwitches(ctx, epoch); err != nil {
 		return err
 	}
-	if err := t.releaseVolumes(ctx); err != nil {
+	if err := t.volumes.releaseVolumes(ctx); err != nil {
 		return err
 	}
 	if err := t.x.MoveVolumes(ctx, transfer.HasHeir); err != nil {
 		return err
 	}
-	if err := session.Steps(ctx, t.askKeepers, t.findLostMembers, t.x.FillVolumes); err != nil || len(t.x.Heirs) == 0 {
+	if err := session.Steps(ctx, t.volumes.askKeepers, t.volumes.findLostMembers, t.x.FillVolumes); err != nil || len(t.x.Heirs) == 0 {
 		return err
 	}
-	if err := session.Steps(ctx, t.restoreImages, t.x.Repin, t.fillReplicas); err != nil {
+	if err := session.Steps(ctx, t.restoreImages, t.x.Repin, t.volumes.fillReplicas); err != nil {
 		return err
 	}
 	for _, node := range dead {
@@ -170,8 +170,8 @@ func (t *restore) proveWorkloads(ctx context.Context, expected []corev1.Pod) err
 	}
 	return errors.Join(
 		x.Prove(ctx, "the volumes", t.Timeout, x.CheckVolumes),
-		x.Prove(ctx, "the replicated volumes", t.Timeout, t.checkReplicas),
-		x.Prove(ctx, "the copies of replicated volumes", long, t.checkCopies),
+		x.Prove(ctx, "the replicated volumes", t.Timeout, t.volumes.checkReplicas),
+		x.Prove(ctx, "the copies of replicated volumes", long, t.volumes.checkCopies),
 		x.Prove(ctx, "the workloads", long, func(ctx context.Context) ([]transfer.Result, error) {
 			return x.CheckWorkloads(ctx, expected, t.believer(ctx))
 		}),
@@ -191,8 +191,8 @@ func (t *restore) prove(ctx context.Context) error {
 		x.Prove(ctx, "the sites", short, func(ctx context.Context) ([]transfer.Result, error) { return x.CheckSites(ctx, t.saved.Sites) }),
 	)
 	t.Show(x.Members.PlanDistances(x.Filled))
-	if t.revivesGrants {
-		t.Say("%s", t.grantWarning())
+	if t.revocations.revivesGrants {
+		t.Say("%s", t.revocations.grantWarning())
 	}
 	return cmp.Or(err, transfer.ListMissing("the servers are restored, but this is missing:", slices.Concat(x.Lost, x.Missing)))
 }

@@ -2,6 +2,7 @@ package restore
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -12,10 +13,70 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volume/handover"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/dialogue"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/machine"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/objects"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/transfer"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/session"
 )
+
+// volumeRestore gives each claim of the backup its data. Its methods are also in copies.go, later.go and replicas.go.
+type volumeRestore struct {
+	*session.Connection
+	*content
+	x *transfer.Transfer
+
+	disks    *disks          // nil until they are read
+	switched map[string]bool // the claims that the restore has taken from the backup's volumes
+	unseen   []string        // the volumes on nodes that have not responded, and may return
+}
+
+func newVolumeRestore(x *transfer.Transfer, from *content) *volumeRestore {
+	return &volumeRestore{Connection: x.Connection, content: from, x: x, switched: map[string]bool{}}
+}
+
+// announce covers volumes, and the imported images of the lost nodes. confirms says that the restore needs no later confirmation.
+func (t *volumeRestore) announce(ctx context.Context, lost []*corev1.Node, confirms bool) error {
+	deleted, err := t.deletedVolumes(ctx)
+	if err := errors.Join(err, t.readDisks(ctx)); err != nil {
+		return err
+	}
+	changed := slices.DeleteFunc(boundClaims(t.saved.Volumes, t.saved.Claims), func(v transfer.LocalVolume) bool {
+		l := t.disks.locate(v)
+		return keeps(v, l) && len(l.Unused) == 0 && l.Newest.InUse
+	})
+	if len(t.x.Heirs)+len(deleted)+len(changed) == 0 {
+		return nil
+	}
+	t.Show(planForeignVolumes(t.saved.Volumes, t.x.Heirs, confirms))
+	volumes := t.x.PickVolumes(t.saved.Volumes, t.saved.Claims)
+	listing, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	backups, enabled, unknown := t.backup.VolumeBackups(listing)
+	if !enabled {
+		t.announceUnsavedImages(lost)
+	}
+	t.Show(planLaterClaims(t.saved.Claims, backups, t.backup.Header.Created))
+	t.disks.backups = backups
+	later, decided := t.disks.plan(t.x.Measurer(ctx, false))
+	t.Show(later)
+	volumes = slices.DeleteFunc(volumes, func(v transfer.LocalVolume) bool { return slices.Contains(decided, v.Name) })
+	present, errPresent := transfer.Arrived(ctx, volumes)
+	replicas, errReplicas := t.lostVolumes(ctx)
+	if err := errors.Join(errPresent, errReplicas); err != nil {
+		return err
+	}
+	replicas = slices.DeleteFunc(replicas, func(v transfer.LostVolume) bool { return slices.Contains(decided, v.Name) })
+	t.Show(planLostData(t.saved, volumes, present, replicas, backups, unknown, time.Now()))
+	return nil
+}
+
+// announceUnsavedImages knows only the images that were imported through the API.
+func (t *volumeRestore) announceUnsavedImages(lost []*corev1.Node) {
+	dialogue.About(transfer.RecordedImages(t.saved.ConfigMaps, lost), t.Cost,
+		"these imported images are in no backup: %s. Unless a node still has them, "+
+			"import them again with `sheepctl image import --all-nodes`")
+}
 
 // A node that survives may still lack volumes of the backup: their claims may have been deleted since.
 
@@ -23,7 +84,7 @@ import (
 const keeperTimeout = time.Minute
 
 // deletedVolumes finds the keepers with SSH access, and returns the backup's volumes that those lack.
-func (t *restore) deletedVolumes(ctx context.Context) ([]transfer.LocalVolume, error) {
+func (t *volumeRestore) deletedVolumes(ctx context.Context) ([]transfer.LocalVolume, error) {
 	for _, s := range t.Services(func(s *machine.Service) bool { return s.Role == layout.Agent && (machine.Listed(s) || s.Member()) }) {
 		t.x.Keepers[s.Name()] = s
 	}
@@ -35,7 +96,7 @@ func (t *restore) deletedVolumes(ctx context.Context) ([]transfer.LocalVolume, e
 // stopUnsafeAgents stops those that would create a deleted volume, because the backup does not record that it had a
 // directory, and those that would start a pod on a volume that is in doubt. Their pods keep running, and
 // reconnectAgents starts them after holdVolumes.
-func (t *restore) stopUnsafeAgents(ctx context.Context) error {
+func (t *volumeRestore) stopUnsafeAgents(ctx context.Context) error {
 	deleted, err := t.deletedVolumes(ctx)
 	if err != nil {
 		return err
@@ -55,7 +116,7 @@ func (t *restore) stopUnsafeAgents(ctx context.Context) error {
 }
 
 // holdVolumes precedes the agents' start.
-func (t *restore) holdVolumes(ctx context.Context) error {
+func (t *volumeRestore) holdVolumes(ctx context.Context) error {
 	deleted, err := t.deletedVolumes(ctx)
 	if err != nil {
 		return err
@@ -69,7 +130,7 @@ func (t *restore) holdVolumes(ctx context.Context) error {
 }
 
 // askKeepers has the unlisted nodes check their volumes again, because the states are those of the backup.
-func (t *restore) askKeepers(ctx context.Context) error {
+func (t *volumeRestore) askKeepers(ctx context.Context) error {
 	var nodes []string
 	for i := range t.saved.Volumes {
 		v := &t.saved.Volumes[i]
@@ -92,7 +153,7 @@ func (t *restore) askKeepers(ctx context.Context) error {
 	return ctx.Err()
 }
 
-func (t *restore) askKeeper(ctx context.Context, name string) error {
+func (t *volumeRestore) askKeeper(ctx context.Context, name string) error {
 	first := t.First()
 	timeout := min(t.Timeout, keeperTimeout)
 	if _, err := t.ReadNode(ctx, name); apierrors.IsNotFound(err) { // the operator has given it up
