@@ -6,13 +6,11 @@ import (
 	"fmt"
 	"log"
 	"math/rand/v2"
-	"os"
 	"runtime"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -20,8 +18,6 @@ import (
 	"github.com/shepherd-project/shepherd/scripts/benchmarks/internal/harness"
 	"github.com/shepherd-project/shepherd/scripts/benchmarks/internal/stats"
 	"github.com/shepherd-project/shepherd/scripts/daemons"
-	"github.com/shepherd-project/shepherd/scripts/internal/delay"
-	"github.com/shepherd-project/shepherd/scripts/machines"
 )
 
 const (
@@ -34,8 +30,6 @@ const (
 	outage = time.Second
 
 	fillWriters, maxFillFailures = 16, 1000
-
-	faultStop, faultCut = "stop", "cut"
 )
 
 // burnersPerCore has the CPU loads under which elections are counted, in busy loops for each core.
@@ -43,12 +37,12 @@ var burnersPerCore = []int{4, 16, 64}
 
 // silence is a way in which a leader falls silent, and the size of the store at the first round.
 type silence struct {
-	fault   string // faultStop or faultCut
+	fault   harness.Fault // Stop or Cut
 	objects int
 }
 
 func (c silence) String() string {
-	fault := map[string]string{faultStop: "SIGSTOP", faultCut: "packets dropped"}[c.fault]
+	fault := map[harness.Fault]string{harness.Stop: "SIGSTOP", harness.Cut: "packets dropped"}[c.fault]
 	return fmt.Sprintf("%s, %d objects", fault, c.objects)
 }
 
@@ -74,7 +68,7 @@ func compareHangs(ctx context.Context, o options) error {
 	for _, c := range o.silences() {
 		for i, s := range o.systems() {
 			var took []time.Duration
-			errs = append(errs, withCluster(ctx, o, s, c, func(r *rounds) (err error) {
+			errs = append(errs, withFilledCluster(ctx, o, s, c, func(r *rounds) (err error) {
 				took, err = r.timeHangs(ctx, c.fault, o.kills)
 				return err
 			}))
@@ -83,9 +77,9 @@ func compareHangs(ctx context.Context, o options) error {
 		}
 	}
 	// A new cluster has seen no delay yet, and the largest store has the longest pauses.
-	largest := silence{faultStop, slices.Max(o.objects)}
+	largest := silence{harness.Stop, slices.Max(o.objects)}
 	for i, s := range o.systems() {
-		errs = append(errs, withCluster(ctx, o, s, largest, func(r *rounds) (err error) {
+		errs = append(errs, withFilledCluster(ctx, o, s, largest, func(r *rounds) (err error) {
 			results[i].elections, err = r.countUnderEachLoad(ctx, o.period)
 			return err
 		}))
@@ -124,49 +118,25 @@ func (h hangs) row(system string) string {
 	return "| " + strings.Join(cells, " | ") + " |"
 }
 
-// withCluster starts and fills a new cluster for a measurement. It does nothing after an interrupt.
-func withCluster(ctx context.Context, o options, s system, c silence, measure func(*rounds) error) (err error) {
+// withFilledCluster starts and fills a new cluster for a measurement. It does nothing after an interrupt.
+func withFilledCluster(ctx context.Context, o options, s system, c silence, measure func(*rounds) error) error {
 	if ctx.Err() != nil {
 		return nil
 	}
-	defer func() {
-		if err != nil {
-			err = fmt.Errorf("%s, %s: %w", s, c, err)
-		}
-	}()
-	dir, err := os.MkdirTemp(o.dir, "")
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	at := site{places: slices.Repeat([]harness.Place{{Dir: dir}}, members), logDir: dir}
-	setDelay := func() {}
-	if o.hangSync > 0 {
-		disk, errDisk := delay.NewDisk()
-		if errDisk != nil {
-			return errDisk
-		}
-		defer func() { err = errors.Join(err, disk.Close()) }()
-		at.change = disk.Wrap
-		setDelay = func() { disk.SetDelay(o.hangSync) }
-	}
-	if c.fault == faultCut {
-		var lab *machines.Lab
-		if lab, err = at.separate(); err != nil {
+	needs := setup{slowSyncs: o.hangSync > 0, separate: c.fault == harness.Cut}
+	err := withCluster(ctx, o, s, needs, func(r *rounds) error {
+		if err := r.fill(ctx, c.objects); err != nil {
 			return err
 		}
-		defer func() { err = errors.Join(err, lab.Close()) }()
+		if needs.slowSyncs {
+			r.disk.SetDelay(o.hangSync)
+		}
+		return measure(r)
+	})
+	if err != nil {
+		return fmt.Errorf("%s, %s: %w", s, c, err)
 	}
-	defer func() { err = stop(s, err) }()
-	if err := s.start(ctx, at); err != nil {
-		return err
-	}
-	r := &rounds{system: s, limit: o.limit}
-	if err := r.fill(ctx, c.objects); err != nil {
-		return err
-	}
-	setDelay()
-	return measure(r)
+	return nil
 }
 
 // fill stores so many objects. Short timeouts cause elections under that load, so it allows some failures.
@@ -193,7 +163,7 @@ func (r *rounds) fill(ctx context.Context, objects int) error {
 }
 
 // timeHangs returns the samples of the rounds that have ended.
-func (r *rounds) timeHangs(ctx context.Context, fault string, count int) (all []time.Duration, _ error) {
+func (r *rounds) timeHangs(ctx context.Context, fault harness.Fault, count int) (all []time.Duration, _ error) {
 	for i := range count {
 		took, err := r.timeHang(ctx, fault)
 		if err != nil {
@@ -205,7 +175,7 @@ func (r *rounds) timeHangs(ctx context.Context, fault string, count int) (all []
 }
 
 // timeHang silences the leader under busy writers, returns the time until the next write, and brings the victim back.
-func (r *rounds) timeHang(ctx context.Context, fault string) (time.Duration, error) {
+func (r *rounds) timeHang(ctx context.Context, fault harness.Fault) (time.Duration, error) {
 	if _, _, err := r.system.awaitLeader(ctx); err != nil {
 		return 0, err
 	}
@@ -216,18 +186,14 @@ func (r *rounds) timeHang(ctx context.Context, fault string) (time.Duration, err
 		return 0, err
 	}
 	victim := r.system.processes()[leader]
-	take := func() error { return victim.Signal(syscall.SIGSTOP) }
-	bring := func() error { return victim.Signal(syscall.SIGCONT) }
-	if fault == faultCut {
-		take, bring = victim.Machine.Unplug, victim.Machine.Plug
-	}
+	place := r.site.Places[leader]
 	began := time.Now()
-	if err := take(); err != nil {
+	if err := fault.Inject(victim, place); err != nil {
 		return 0, err
 	}
 	took := r.untilAcknowledged(ctx, leader, began)
 	harness.Sleep(ctx, outage-time.Since(began))
-	return took, errors.Join(bring(), ctx.Err())
+	return took, errors.Join(fault.Undo(victim, place), ctx.Err())
 }
 
 // countUnderEachLoad returns the counts of the loads that have ended.

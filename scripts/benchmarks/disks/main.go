@@ -20,13 +20,15 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/shepherd-project/shepherd/scripts/benchmarks/internal/harness"
 )
 
 // options are the command line.
 type options struct {
 	bin, etcd, dir    string
 	syncs, roundTrips []time.Duration
-	faults            []string
+	faults            []harness.Fault
 	objects           []int
 	kills             int
 	limit, period     time.Duration
@@ -81,9 +83,11 @@ func parse(args []string) (o options, err error) {
 	if o.objects, err = parseCounts(*objects); err != nil {
 		return o, fmt.Errorf("-objects: %w", err)
 	}
-	o.faults = strings.Split(*faults, ",")
+	for fault := range strings.SplitSeq(*faults, ",") {
+		o.faults = append(o.faults, harness.Fault(fault))
+	}
 	switch {
-	case slices.ContainsFunc(o.faults, func(fault string) bool { return fault != faultStop && fault != faultCut }):
+	case slices.ContainsFunc(o.faults, func(fault harness.Fault) bool { return fault != harness.Stop && fault != harness.Cut }):
 		return o, fmt.Errorf("-faults is %q: give stop, cut or both", *faults)
 	case f.NArg() > 0:
 		return o, fmt.Errorf("unexpected argument %q; see -help", f.Arg(0))
@@ -158,9 +162,9 @@ func run(ctx context.Context, o options) (err error) {
 		log.Print("the round trips need root, and are left out")
 		o.roundTrips = nil
 	}
-	if os.Geteuid() != 0 && o.hang && slices.Contains(o.faults, faultCut) {
+	if os.Geteuid() != 0 && o.hang && slices.Contains(o.faults, harness.Cut) {
 		log.Print("dropping packets needs root, and is left out")
-		o.faults = slices.DeleteFunc(o.faults, func(fault string) bool { return fault == faultCut })
+		o.faults = slices.DeleteFunc(o.faults, func(fault harness.Fault) bool { return fault == harness.Cut })
 	}
 	// A lab's machines start their programs in another directory.
 	for _, path := range []*string{&o.bin, &o.etcd, &o.dir} {

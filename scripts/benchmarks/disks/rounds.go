@@ -7,7 +7,6 @@ import (
 	"math"
 	"math/rand/v2"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/shepherd-project/shepherd/scripts/benchmarks/internal/harness"
@@ -37,7 +36,8 @@ type samples struct {
 // rounds is the client, which is the same for all systems.
 type rounds struct {
 	system      system
-	disk        *delay.Disk
+	site        *harness.Site
+	disk        *delay.Disk // nil if no sync is delayed
 	sync, limit time.Duration
 
 	samples
@@ -118,14 +118,14 @@ func (r *rounds) timeWrites(ctx context.Context, leader int) {
 // timeFailover kills the leader, returns the time until the next write, and starts the victim again.
 func (r *rounds) timeFailover(ctx context.Context, leader int) (time.Duration, error) {
 	victim := r.system.processes()[leader]
+	place := r.site.Places[leader]
 	killed := time.Now()
-	if err := victim.Signal(syscall.SIGKILL); err != nil {
+	if err := harness.Kill.Inject(victim, place); err != nil {
 		return 0, err
 	}
 	took := r.untilAcknowledged(ctx, leader, killed)
-	<-victim.Done()
 	r.disk.SetDelay(0)
-	return took, victim.Start()
+	return took, harness.Kill.Undo(victim, place)
 }
 
 // untilAcknowledged sends new writes to the survivors in turn, and returns the time until the first

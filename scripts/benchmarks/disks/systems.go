@@ -4,35 +4,23 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"os/exec"
-	"path/filepath"
 
 	coordinationv1 "k8s.io/api/coordination/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/client-go/rest"
 
 	"github.com/shepherd-project/shepherd/scripts/benchmarks/internal/harness"
 	"github.com/shepherd-project/shepherd/scripts/daemons"
-	"github.com/shepherd-project/shepherd/scripts/machines"
 )
 
 // members is the size of every cluster.
 const members = 3
 
-// site is where a cluster runs.
-type site struct {
-	places []harness.Place
-	logDir string
-	desk   *machines.Machine // of the client; nil is this machine
-	change func(*exec.Cmd)   // of each member, or nil
-}
-
 // system is a cluster under test. A member is given by its index. Only write is safe for concurrent use.
 type system interface {
 	fmt.Stringer
 	// start may leave processes running after an error.
-	start(context.Context, site) error
+	start(context.Context, *harness.Site) error
 	processes() []*daemons.Daemon
 	// awaitLeader waits until all members are healthy, and returns the leader with its Raft term.
 	awaitLeader(context.Context) (member int, term uint64, err error)
@@ -59,21 +47,9 @@ type shepherd struct {
 func (s *shepherd) String() string               { return "Shepherd" }
 func (s *shepherd) processes() []*daemons.Daemon { return s.cluster.Processes() }
 
-func (s *shepherd) start(ctx context.Context, at site) error {
-	s.cluster.ChangeCommand = at.change
-	s.cluster.ChangeClient = func(config *rest.Config) { config.Dial = at.desk.Dial }
-	for i, place := range at.places {
-		address, err := place.Address("9876")
-		if err != nil {
-			return err
-		}
-		server := daemons.NewServer(s.program, place.Dir, fmt.Sprint("s", i), address)
-		server.Machine, server.Log = place.Machine, filepath.Join(at.logDir, server.Name+".log")
-		if err := s.cluster.Add(ctx, &harness.Server{Server: server}); err != nil {
-			return err
-		}
-	}
-	return nil
+func (s *shepherd) start(ctx context.Context, at *harness.Site) error {
+	s.cluster.ChangeClient = at.DialFromDesk
+	return s.cluster.StartAt(ctx, at, s.program)
 }
 
 func (s *shepherd) awaitLeader(ctx context.Context) (int, uint64, error) {
@@ -107,9 +83,9 @@ type etcd struct {
 func (e *etcd) String() string               { return e.name }
 func (e *etcd) processes() []*daemons.Daemon { return e.all }
 
-func (e *etcd) start(ctx context.Context, at site) (err error) {
-	e.client.HTTP = &http.Client{Transport: &http.Transport{DialContext: at.desk.Dial}}
-	e.all, e.client.URLs, err = harness.StartEtcdAt(at.places, at.change, e.program, at.logDir, "http", e.args...)
+func (e *etcd) start(ctx context.Context, at *harness.Site) (err error) {
+	e.client.HTTP = &http.Client{Transport: &http.Transport{DialContext: at.Desk.Dial}}
+	e.all, e.client.URLs, err = harness.StartEtcdAt(at, e.program, "http", e.args...)
 	if err == nil {
 		_, _, err = e.awaitLeader(ctx)
 	}

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"os"
 	"time"
@@ -30,13 +29,13 @@ type wear struct {
 	ours   *shepherd
 	theirs *etcd // nil if there is none
 
-	disks    map[system][]*harness.Disk
+	sites    map[system]*harness.Site
 	leases   []*coordinationv1.Lease
 	renewals int
 }
 
 func compareWear(ctx context.Context, o options) (err error) {
-	w := &wear{ours: &shepherd{program: o.bin}, disks: map[system][]*harness.Disk{}}
+	w := &wear{ours: &shepherd{program: o.bin}, sites: map[system]*harness.Site{}}
 	if o.etcd != "" {
 		w.theirs = &etcd{name: "etcd, as shipped", program: o.etcd}
 	}
@@ -69,28 +68,21 @@ func (w *wear) systems() []system {
 
 // start gives each member a file system of its own. The logs are elsewhere.
 func (w *wear) start(ctx context.Context, s system, dir string) error {
-	at := site{logDir: dir}
-	for range members {
-		own, err := os.MkdirTemp(dir, "")
-		if err != nil {
-			return err
-		}
-		disk, err := harness.NewDisk(own)
-		if err != nil {
-			return err
-		}
-		w.disks[s] = append(w.disks[s], disk)
-		at.places = append(at.places, harness.Place{Dir: disk.Mount})
+	own, err := os.MkdirTemp(dir, "")
+	if err != nil {
+		return err
+	}
+	at := harness.NewSite(own, members)
+	w.sites[s] = at
+	if err := at.MountDisks(); err != nil {
+		return err
 	}
 	return s.start(ctx, at)
 }
 
 func (w *wear) stop(failure error) error {
-	for _, s := range w.systems() {
-		failure = stop(s, failure)
-		for _, disk := range w.disks[s] {
-			failure = errors.Join(failure, disk.Close())
-		}
+	for s, at := range w.sites {
+		failure = stop(s, at, failure)
 	}
 	return failure
 }
@@ -148,9 +140,9 @@ func (w *wear) measure(ctx context.Context, duration time.Duration) error {
 // written returns the bytes that a member's disk has got so far, as the mean of each system.
 func (w *wear) written() (map[system]int64, error) {
 	means := map[system]int64{}
-	for s, disks := range w.disks {
-		for _, disk := range disks {
-			bytes, err := disk.Written()
+	for s, at := range w.sites {
+		for _, place := range at.Places {
+			bytes, err := place.Disk.Written()
 			if err != nil {
 				return nil, err
 			}

@@ -7,6 +7,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/shepherd-project/shepherd/scripts/benchmarks/internal/crds"
+	"github.com/shepherd-project/shepherd/scripts/benchmarks/internal/harness"
 )
 
 // installCRDs installs those of the directory that -crds names, if any.
@@ -14,14 +15,14 @@ func (b *bench) installCRDs(ctx context.Context) error {
 	if b.crds == "" {
 		return nil
 	}
-	if b.lab != nil {
+	if b.fault == harness.Cut {
 		return errors.New("-crds does not work with -fault cut")
 	}
 	set, err := crds.Read(b.crds)
 	if err != nil {
 		return err
 	}
-	config, err := b.servers[0].Config()
+	config, err := b.cluster.Servers[0].Config()
 	if err != nil {
 		return err
 	}

@@ -2,7 +2,8 @@
 // its leader: real servers, the leader killed, stopped, cut off or its disk
 // hung again and again while writers go on through every server. It keeps
 // every sample, tells the story of slow rounds from the servers' logs, and
-// fails if an acknowledged write is lost or doubled.
+// fails if an acknowledged write is lost or doubled. Command disks has the
+// comparison with etcd.
 package main
 
 import (
@@ -20,10 +21,11 @@ import (
 	"syscall"
 	"time"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/shepherd-project/shepherd/scripts/benchmarks/internal/harness"
 	"github.com/shepherd-project/shepherd/scripts/benchmarks/internal/stats"
 	"github.com/shepherd-project/shepherd/scripts/daemons"
-	"github.com/shepherd-project/shepherd/scripts/machines"
 )
 
 const (
@@ -31,23 +33,19 @@ const (
 	perServer  = 2 // writers that always go through the same server
 	before     = 500 * time.Millisecond
 	writeBound = 15 * time.Second
-	peerAfter  = 5 * time.Second // etcd needs up to two seconds to elect a leader
 )
 
 // bench is one run. It is used by one goroutine, but for the acknowledgements.
 type bench struct {
-	bin, dir, fault, samples  string
-	etcd, picture, crds       string
+	bin, dir, samples         string
+	picture, crds             string
+	fault                     harness.Fault
 	size, burners             int
 	slow, after, settle, pace time.Duration
 	extra                     []string
 
+	site    *harness.Site
 	cluster harness.Cluster
-	servers []*server // those of cluster, with their disks
-	peer    *peer     // loses its leader in turn with the servers; nil: there is none
-	theirs  []int64
-	lab     *machines.Lab     // for cut
-	desk    *machines.Machine // where the writers are then
 	burning []*daemons.Daemon
 
 	mu    sync.Mutex
@@ -70,10 +68,10 @@ func main() {
 	b := &bench{acked: map[string]bool{}}
 	flag.StringVar(&b.bin, "bin", "bin/shepherd", "path of the shepherd binary")
 	times := flag.Int("n", 30, "number of leader failures")
-	flag.StringVar(&b.fault, "fault", "kill", "kill (SIGKILL), stop (SIGSTOP), cut (packets dropped) or freeze (its file system); all but the first two need root")
+	flag.StringVar((*string)(&b.fault), "fault", "kill",
+		"kill (SIGKILL), stop (SIGSTOP), cut (packets dropped) or freeze (its file system); all but the first two need root")
 	flag.StringVar(&b.dir, "dir", "", "where the servers keep their data and logs (default: a temporary directory)")
 	flag.StringVar(&b.samples, "samples", "", "file to append the samples to, as lines of JSON")
-	flag.StringVar(&b.etcd, "etcd", "", "path of etcd; a three-member cluster of it is measured in alternation with Shepherd")
 	flag.StringVar(&b.picture, "picture", "", "file for a picture of the samples (SVG)")
 	flag.StringVar(&b.crds, "crds", "", "directory of manifests whose CRDs are installed first")
 	flag.IntVar(&b.size, "servers", 3, "how many servers")
@@ -93,7 +91,7 @@ func main() {
 }
 
 func (b *bench) run(ctx context.Context, times int) (err error) {
-	if !slices.Contains([]string{"kill", "stop", "cut", "freeze"}, b.fault) {
+	if !slices.Contains([]harness.Fault{harness.Kill, harness.Stop, harness.Cut, harness.Freeze}, b.fault) {
 		return fmt.Errorf("unknown fault %q", b.fault)
 	}
 	// A machine of its own, under -fault cut, has a working directory of its own.
@@ -106,8 +104,9 @@ func (b *bench) run(ctx context.Context, times int) (err error) {
 		}
 		defer os.RemoveAll(b.dir)
 	}
-	defer func() { err = errors.Join(err, b.stopAll()) }()
-	if err := b.startAll(ctx); err != nil {
+	b.site = harness.NewSite(b.dir, b.size)
+	defer func() { err = errors.Join(err, daemons.KillAll(b.burning), b.site.Close(b.cluster.Processes())) }()
+	if err := b.start(ctx); err != nil {
 		return err
 	}
 	if err := b.installCRDs(ctx); err != nil {
@@ -115,11 +114,6 @@ func (b *bench) run(ctx context.Context, times int) (err error) {
 	}
 	if b.burning, err = daemons.Burn(b.burners); err != nil {
 		return err
-	}
-	if b.etcd != "" {
-		if b.peer, err = startPeer(ctx, b.etcd, b.dir); err != nil {
-			return err
-		}
 	}
 	var samples []sample
 	for i := range times {
@@ -133,24 +127,27 @@ func (b *bench) run(ctx context.Context, times int) (err error) {
 			return err
 		}
 		samples = append(samples, s)
-		if b.peer != nil {
-			gap, err := b.peer.lose(ctx, b.pace, peerAfter)
-			if err != nil {
-				return fmt.Errorf("etcd, time %d: %w", i+1, err)
-			}
-			fmt.Printf("     etcd: gap %d ms\n", gap.Milliseconds())
-			b.theirs = append(b.theirs, gap.Milliseconds())
-		}
 	}
 	fmt.Printf("%s of the leader of %d with %d burners, %d times, %d writes acknowledged; p50 / p90 / max in ms:\n", b.fault, b.size, b.burners, times, len(b.acked))
 	summarise("without an acknowledgement", samples, func(s sample) int64 { return s.Gap })
 	summarise("until a leader was elected", samples, func(s sample) int64 { return s.Elected })
 	summarise("until its controllers had reconciled once", samples, func(s sample) int64 { return s.Controllers })
-	if b.peer != nil {
-		slices.Sort(b.theirs)
-		fmt.Printf("  etcd without an acknowledgement: median %d, all %v\n", stats.Median(b.theirs), b.theirs)
-	}
 	return errors.Join(b.check(ctx), b.draw(samples))
+}
+
+// start gives the servers machines or disks of their own, if the fault needs that.
+func (b *bench) start(ctx context.Context) (err error) {
+	switch b.fault {
+	case harness.Cut:
+		err = b.site.Separate()
+	case harness.Freeze:
+		err = b.site.MountDisks()
+	}
+	if err != nil {
+		return err
+	}
+	b.cluster.ChangeClient = b.site.DialFromDesk
+	return b.cluster.StartAt(ctx, b.site, b.bin, b.extra...)
 }
 
 // draw writes the picture, if one is wanted.
@@ -158,16 +155,12 @@ func (b *bench) draw(samples []sample) error {
 	if b.picture == "" {
 		return nil
 	}
-	ours := series{name: "Shepherd"}
+	var gaps []int64
 	for _, s := range samples {
-		ours.gaps = append(ours.gaps, s.Gap)
-	}
-	all := []series{ours}
-	if b.peer != nil {
-		all = append(all, series{"etcd", b.theirs})
+		gaps = append(gaps, s.Gap)
 	}
 	title := fmt.Sprintf("Time without an acknowledged write after a %s of the leader, %d times", b.fault, len(samples))
-	return os.WriteFile(b.picture, []byte(draw(title, all)), 0o644)
+	return os.WriteFile(b.picture, []byte(draw(title, gaps)), 0o644)
 }
 
 // summarise leaves out what was not seen, and says how often.
@@ -222,35 +215,14 @@ func watchMachine() func() time.Duration {
 	}
 }
 
-// stopAll ends every process and gives back disks and machines.
-func (b *bench) stopAll() error {
-	errs := []error{daemons.KillAll(b.burning)}
-	if b.peer != nil {
-		errs = append(errs, b.peer.stop())
-	}
-	for _, s := range b.servers {
-		if s.disk != nil {
-			errs = append(errs, s.disk.Thaw()) // nothing ends that waits for it
-		}
-		errs = append(errs, s.Kill())
-		if s.disk != nil {
-			errs = append(errs, s.disk.Close())
-		}
-	}
-	if b.lab != nil {
-		errs = append(errs, b.lab.Close())
-	}
-	return errors.Join(errs...)
-}
-
 // check reads back through every server.
 func (b *bench) check(ctx context.Context) error {
 	if _, _, err := b.cluster.AwaitHealthy(ctx); err != nil {
 		return err
 	}
 	var lost []string
-	for _, s := range b.servers {
-		found, err := s.list(ctx)
+	for _, s := range b.cluster.Servers {
+		found, err := written(ctx, s)
 		if err != nil {
 			return err
 		}
@@ -265,4 +237,17 @@ func (b *bench) check(ctx context.Context) error {
 	}
 	fmt.Println("no acknowledged write is lost on any server")
 	return nil
+}
+
+// written returns the names of what the writers wrote, as one server lists them.
+func written(ctx context.Context, s *harness.Server) (map[string]bool, error) {
+	list, err := s.Client.CoreV1().ConfigMaps("default").List(ctx, metav1.ListOptions{LabelSelector: label})
+	if err != nil {
+		return nil, err
+	}
+	found := map[string]bool{}
+	for _, m := range list.Items {
+		found[m.Name] = true
+	}
+	return found, nil
 }

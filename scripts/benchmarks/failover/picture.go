@@ -9,12 +9,6 @@ import (
 	"github.com/shepherd-project/shepherd/scripts/benchmarks/internal/stats"
 )
 
-// series is the samples of one program, in milliseconds.
-type series struct {
-	name string
-	gaps []int64
-}
-
 // Sizes of the picture, in pixels.
 const (
 	pictureWidth, rowHeight = 760, 70
@@ -28,11 +22,11 @@ func across(ms float64) float64 {
 	return left + share*(pictureWidth-left-right)
 }
 
-// draw makes an SVG: a row for each program, a dot for each sample, a line at the
+// draw makes an SVG: a dot for each gap, in milliseconds, and a line at the
 // median. It reads on a light and on a dark page.
-func draw(title string, all []series) string {
+func draw(title string, gaps []int64) string {
 	var s strings.Builder
-	height := top + rowHeight*len(all) + 34
+	const height = top + rowHeight + 34
 	fmt.Fprintf(&s, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" font-family="sans-serif" font-size="13" role="img">`+"\n", pictureWidth, height)
 	fmt.Fprintf(&s, `<title>%s</title>`+"\n"+`<rect width="100%%" height="100%%" fill="#fff"/>`+"\n", title)
 	fmt.Fprintf(&s, `<text x="%d" y="24" font-size="15" font-weight="bold" fill="#222">%s</text>`+"\n", 16, title)
@@ -43,18 +37,14 @@ func draw(title string, all []series) string {
 		fmt.Fprintf(&s, `<line x1="%.1f" y1="%d" x2="%.1f" y2="%d" stroke="#ddd"/>`+"\n", across(tick.ms), top, across(tick.ms), height-30)
 		fmt.Fprintf(&s, `<text x="%.1f" y="%d" text-anchor="middle" fill="#555">%s</text>`+"\n", across(tick.ms), height-12, tick.text)
 	}
-	for i, row := range all {
-		y := top + rowHeight*i + rowHeight/2
-		fmt.Fprintf(&s, `<text x="16" y="%d" fill="#222">%s</text>`+"\n", y+4, row.name)
-		sorted := slices.Sorted(slices.Values(row.gaps))
-		for n, ms := range sorted {
-			// Dots that would hide each other stand side by side.
-			fmt.Fprintf(&s, `<circle cx="%.1f" cy="%d" r="4" fill="#2563eb" fill-opacity="0.45"/>`+"\n", across(float64(ms)), y+(n%5-2)*5)
-		}
-		if len(sorted) == 0 {
-			continue
-		}
-		median := stats.Median(sorted)
+	const y = top + rowHeight/2
+	fmt.Fprintf(&s, `<text x="16" y="%d" fill="#222">Shepherd</text>`+"\n", y+4)
+	for n, ms := range slices.Sorted(slices.Values(gaps)) {
+		// Dots that would hide each other stand side by side.
+		fmt.Fprintf(&s, `<circle cx="%.1f" cy="%d" r="4" fill="#2563eb" fill-opacity="0.45"/>`+"\n", across(float64(ms)), y+(n%5-2)*5)
+	}
+	if len(gaps) > 0 {
+		median := stats.Median(gaps)
 		x := across(float64(median))
 		fmt.Fprintf(&s, `<line x1="%.1f" y1="%d" x2="%.1f" y2="%d" stroke="#b91c1c" stroke-width="2"/>`+"\n", x, y-22, x, y+22)
 		fmt.Fprintf(&s, `<text x="%.1f" y="%d" fill="#b91c1c">%d ms</text>`+"\n", x+6, y-16, median)

@@ -9,7 +9,7 @@ import (
 )
 
 func TestPicture(t *testing.T) {
-	text := draw("gaps", []series{{"ours", []int64{40, 60, 50}}, {"theirs", []int64{1300, 99_000}}, {"nobody", nil}})
+	text := draw("gaps", []int64{40, 1300, 60, 99_000, 50})
 	in := xml.NewDecoder(strings.NewReader(text))
 	dots := 0
 	for {
@@ -27,7 +27,7 @@ func TestPicture(t *testing.T) {
 	if dots != 5 {
 		t.Errorf("%d dots for 5 samples", dots)
 	}
-	for _, want := range []string{">50 ms<", ">1300 ms<", ">ours<"} {
+	for _, want := range []string{">60 ms<", ">Shepherd<"} {
 		if !strings.Contains(text, want) {
 			t.Errorf("the picture lacks %s", want)
 		}

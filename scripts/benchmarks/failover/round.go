@@ -33,22 +33,23 @@ func (b *bench) lose(ctx context.Context, round int) (sample, error) {
 		return sample{}, err
 	}
 	time.Sleep(b.settle)
-	leader := b.servers[index]
+	leader := b.cluster.Servers[index]
+	place := b.site.Places[index]
 	machine := watchMachine()
 	writing, stop := context.WithCancel(ctx)
 	var writers sync.WaitGroup
-	for _, s := range b.servers {
+	for _, s := range b.cluster.Servers {
 		for w := range perServer {
 			writers.Go(func() { b.write(writing, s, fmt.Sprintf("%d-%s%d", round, s.Name, w)) })
 		}
 	}
 	harness.Sleep(ctx, before)
 	at := time.Now()
-	taken := b.take(leader)
+	taken := b.fault.Inject(&leader.Daemon, place)
 	harness.Sleep(ctx, b.after)
 	stop()
 	stood := machine()
-	err = b.bring(leader)
+	err = b.fault.Undo(&leader.Daemon, place)
 	writers.Wait()
 	if taken != nil {
 		err = taken
@@ -74,7 +75,7 @@ func (b *bench) lose(ctx context.Context, round int) (sample, error) {
 	return s, err
 }
 
-func (b *bench) write(ctx context.Context, s *server, writer string) {
+func (b *bench) write(ctx context.Context, s *harness.Server, writer string) {
 	for n := 0; ctx.Err() == nil; n++ {
 		name := fmt.Sprintf("f-%s-%05d", writer, n)
 		bound, cancel := context.WithTimeout(context.WithoutCancel(ctx), writeBound)
@@ -132,7 +133,7 @@ var stamp = regexp.MustCompile(`^(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}\S+) (.*)
 
 // lines reads what the servers logged between two moments.
 func (b *bench) lines(from, to time.Time) (all []line, err error) {
-	for _, s := range b.servers {
+	for _, s := range b.cluster.Servers {
 		f, err := os.Open(s.Log)
 		if err != nil {
 			return nil, err
@@ -159,7 +160,7 @@ func (b *bench) lines(from, to time.Time) (all []line, err error) {
 
 // milestones finds in the survivors' logs when one of them led with its state
 // complete, and when its controllers had all reconciled once.
-func (b *bench) milestones(old *server, fault time.Time) (elected, controllers int64, err error) {
+func (b *bench) milestones(old *harness.Server, fault time.Time) (elected, controllers int64, err error) {
 	elected, controllers = -1, -1
 	all, err := b.lines(fault, fault.Add(b.after))
 	for _, l := range all {

@@ -38,13 +38,23 @@ type Server struct {
 
 // Start adds size servers on loopback, named a, b, c and so on, with their data and logs in dir.
 func (c *Cluster) Start(ctx context.Context, program, dir string, size int, args ...string) error {
-	for i := range size {
-		address, err := daemons.FreeAddress()
+	at := NewSite(dir, size)
+	at.Change = c.ChangeCommand
+	return c.StartAt(ctx, at, program, args...)
+}
+
+// StartAt is Start with a server at each place of a site. The site's Change replaces ChangeCommand.
+func (c *Cluster) StartAt(ctx context.Context, at *Site, program string, args ...string) error {
+	c.ChangeCommand = at.Change
+	for i, place := range at.Places {
+		address, err := place.Address("9876")
 		if err != nil {
 			return err
 		}
-		s := &Server{Server: daemons.NewServer(program, dir, string(rune('a'+i)), address, args...)}
-		if err := c.Add(ctx, s); err != nil {
+		s := daemons.NewServer(program, place.Dir, memberName(i), address, args...)
+		s.Machine = place.Machine
+		s.Log = at.log(s.Name)
+		if err := c.Add(ctx, &Server{Server: s}); err != nil {
 			return err
 		}
 	}

@@ -7,44 +7,25 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/shepherd-project/shepherd/scripts/daemons"
-	"github.com/shepherd-project/shepherd/scripts/machines"
 )
-
-// Place is where a server or an etcd member runs.
-type Place struct {
-	// Machine is nil for this one.
-	Machine *machines.Machine
-	// Dir gets its data directory.
-	Dir string
-}
-
-// Address returns that port of the place's own machine, or else a free port on loopback.
-func (p Place) Address(port string) (string, error) {
-	if p.Machine == nil {
-		return daemons.FreeAddress()
-	}
-	return net.JoinHostPort(p.Machine.IP, port), nil
-}
 
 // StartEtcd starts three etcd members on loopback, and returns them with their client URLs. It does not
 // wait for a leader. scheme is "http", or "https" if args has the TLS flags. After an error no member runs.
 func StartEtcd(program, dir, scheme string, args ...string) (members []*daemons.Daemon, urls []string, err error) {
-	return StartEtcdAt(slices.Repeat([]Place{{Dir: dir}}, 3), nil, program, dir, scheme, args...)
+	return StartEtcdAt(NewSite(dir, 3), program, scheme, args...)
 }
 
-// StartEtcdAt is StartEtcd with a member at each place. change, if set, changes a member's command before each start.
-func StartEtcdAt(places []Place, change func(*exec.Cmd), program, logDir, scheme string, args ...string) (members []*daemons.Daemon, urls []string, err error) {
+// StartEtcdAt is StartEtcd with a member at each place of a site.
+func StartEtcdAt(at *Site, program, scheme string, args ...string) (members []*daemons.Daemon, urls []string, err error) {
 	var initial []string
-	for i, place := range places {
+	for i, place := range at.Places {
 		name := fmt.Sprint("etcd", i)
 		client, clientErr := place.Address("2379")
 		peer, peerErr := place.Address("2380")
@@ -54,7 +35,7 @@ func StartEtcdAt(places []Place, change func(*exec.Cmd), program, logDir, scheme
 		client, peer = scheme+"://"+client, scheme+"://"+peer
 		urls = append(urls, client)
 		initial = append(initial, name+"="+peer)
-		members = append(members, &daemons.Daemon{Path: program, Machine: place.Machine, Change: change, Log: filepath.Join(logDir, name+".log"), Args: []string{
+		members = append(members, &daemons.Daemon{Path: program, Machine: place.Machine, Change: at.Change, Log: at.log(name), Args: []string{
 			"--name", name, "--data-dir", filepath.Join(place.Dir, name),
 			"--listen-client-urls", client, "--advertise-client-urls", client,
 			"--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer,

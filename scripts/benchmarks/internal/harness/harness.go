@@ -1,4 +1,5 @@
 // Package harness starts what the benchmarks measure: Shepherd servers, etcd members and simulated nodes.
+// It also has the faults that take a member away.
 package harness
 
 import (
