@@ -39,17 +39,10 @@ func restrict(frozen, wanted *routetable.Table, limit int64) *routetable.Table {
 	return &out
 }
 
-type hostKey struct {
-	name        string
-	singleLabel bool
-}
-
-func keyOf(h *routetable.Host) hostKey { return hostKey{h.Name, h.SingleLabel} }
-
-func indexHosts(hosts []*routetable.Host) map[hostKey]*routetable.Host {
-	index := make(map[hostKey]*routetable.Host, len(hosts))
+func indexHosts(hosts []*routetable.Host) map[routetable.HostKey]*routetable.Host {
+	index := make(map[routetable.HostKey]*routetable.Host, len(hosts))
 	for _, h := range hosts {
-		index[keyOf(h)] = h
+		index[h.Key()] = h
 	}
 	return index
 }
@@ -59,7 +52,7 @@ func restrictKnownHosts(l *routetable.Listener, wanted []*routetable.Host, budge
 	index := indexHosts(wanted)
 	l.Hosts = slices.Clone(l.Hosts)
 	for i, old := range l.Hosts {
-		w := index[keyOf(old)]
+		w := index[old.Key()]
 		if w == nil {
 			continue
 		}
@@ -79,7 +72,7 @@ func restrictKnownHosts(l *routetable.Listener, wanted []*routetable.Host, budge
 func restrictNewHosts(l *routetable.Listener, wanted []*routetable.Host, budget int64) int64 {
 	known := indexHosts(l.Hosts)
 	for _, w := range wanted {
-		if known[keyOf(w)] != nil {
+		if known[w.Key()] != nil {
 			continue
 		}
 		h := restrictHost(routetable.Host{Name: w.Name, SingleLabel: w.SingleLabel, Fallthrough: true}, w)
