@@ -332,6 +332,46 @@ func TestATrackerEqualsABuildFromNothing(t *testing.T) {
 	}
 }
 
+// The maps are large enough to have a base, whose entries change and go.
+func TestPatchesOfManyRoutesEqualABuildFromNothing(t *testing.T) {
+	const routes = 80
+	random := rand.New(rand.NewPCG(1, 2))
+	n := newNode(t, routes)
+	encode := func(value any) []byte {
+		text, err := json.Marshal(value)
+		check(t, err)
+		return text
+	}
+	received := &routetable.Table{}
+	check(t, json.Unmarshal(encode(n.table), received))
+	for step := range 40 {
+		earlier, earlierText := n.table, encode(n.table)
+		for change := range random.IntN(8) {
+			at := random.IntN(len(n.Ingresses))
+			name := fmt.Sprintf("%s/r%d-%d", []string{"a", "a", "b"}[random.IntN(3)], step, change)
+			n.Ingresses = slices.Concat(n.Ingresses[:at], n.Ingresses[at+1:])
+			n.ingress(name, fmt.Sprintf("i%d.example.com/=s%d", random.IntN(2*routes), random.IntN(2*routes)))
+		}
+		if random.IntN(2) == 0 {
+			n.record()
+		}
+		var patch routetable.Patch
+		check(t, json.Unmarshal(encode(n.update()), &patch))
+		patched, err := patch.Apply(received)
+		check(t, err)
+		received = patched
+
+		whole := Build(&n.Input)
+		expectSameLines(t, fmt.Sprint("the result of step ", step), describe(t, n.result), describe(t, whole))
+		if !slices.Equal(encode(received), encode(whole.Endpoints(func(Name) []*Slice { return nil }))) {
+			t.Fatalf("step %d gives the proxy another table", step)
+		}
+		if !slices.Equal(encode(earlier), earlierText) {
+			t.Fatalf("step %d has changed the earlier table", step)
+		}
+	}
+}
+
 // Each part is far below the limits that their sum exceeds.
 func TestATrackerAppliesTheLimitsToTheSum(t *testing.T) {
 	c := newCluster(t)

@@ -89,12 +89,18 @@ func TestCompiledChangesEqualACompilationFromNothing(t *testing.T) {
 	certificates := []routetable.Certificate{selfSigned("a"), selfSigned("b")}
 	random, c := rand.New(rand.NewPCG(1, 2)), newCompiler()
 	table := &routetable.Table{Listeners: []routetable.Listener{{Port: 80}, {Port: 443, TLS: true}}}
+	current := c.compile(table)
 	for step := range 500 {
 		for range 1 + random.IntN(3) {
 			table = changedTable(random, table, certificates)
 		}
+		earlier, sites, backends := current, current.sites.Plain(), current.backends.Plain()
+		current = c.compile(table)
+		if !maps.Equal(earlier.sites.Plain(), sites) || !maps.Equal(earlier.backends.Plain(), backends) {
+			t.Fatalf("step %d has changed the earlier routes, which requests still read", step)
+		}
 		fresh := newCompiler()
-		if got, want := describeCompiled(c, c.compile(table)), describeCompiled(fresh, fresh.compile(table)); !slices.Equal(got, want) {
+		if got, want := describeCompiled(c, current), describeCompiled(fresh, fresh.compile(table)); !slices.Equal(got, want) {
 			t.Fatalf("step %d gives\n%s\nwant\n%s", step, got, want)
 		}
 	}
