@@ -320,6 +320,21 @@ func TestBrokenLinksDoNotHideAFailure(t *testing.T) {
 	}
 }
 
+// However many links broke earlier, a majority of the other observers must report the node.
+func TestBrokenLinksLeaveATieWithoutVerdict(t *testing.T) {
+	for _, c := range []struct{ earlier, now int }{{earlier: 1, now: 2}, {earlier: 3, now: 1}} {
+		simulate(t, 8, func(_ *testing.T, m *machines) {
+			observers := wire.NewObserverRing(m.World().AllNodes()).Observers("n1")
+			cut := observers[:c.earlier]
+			m.broken = func(observer, subject string) bool { return subject == "n1" && slices.Contains(cut, observer) }
+			m.after(12 * time.Second)
+			m.cutFromServers("n1")
+			cut = observers[:c.earlier+c.now]
+			m.after(10 * time.Second)
+		})
+	}
+}
+
 func TestFailureAsOthersReturn(t *testing.T) {
 	simulate(t, 4, func(_ *testing.T, m *machines) {
 		m.broken = func(observer, subject string) bool { return observer >= "n2" || subject >= "n2" }
