@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/rpc"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/pki/pkitest"
@@ -27,7 +28,7 @@ const permissions = `
 	method  path                             nobody  token  node  expired  server  user  granted  cluster-admin  certificate
 	POST    join                             401     yes    401   401      401     401   401      401            401
 	POST    renew                            401     401    yes   yes      403     403   403      403            403
-	POST    credential                       401     401    yes   yes      401     401   401      401            401
+	POST    credential                       401     401    yes   yes      403     403   403      403            403
 	POST    node-ca                          401     401    yes   yes      403     403   403      403            403
 	POST    heartbeat                        401     401    yes   401      401     401   401      401            401
 	GET     volume-tasks                     401     401    yes   401      401     401   401      401            401
@@ -38,7 +39,7 @@ const permissions = `
 	POST    standing                         401     401    403   401      yes     403   403      403            403
 	POST    clone                            401     401    403   401      yes     403   403      403            403
 	POST    server-ca                        401     401    403   401      yes     403   403      403            403
-	GET     repair/offer                     401     401    401   401      yes     401   401      401            401
+	GET     repair/offer                     401     401    403   401      yes     403   403      403            403
 	GET     servers                          401     401    yes   401      401     403   403      yes            yes
 	GET     status                           401     401    401   401      401     403   yes      yes            yes
 	GET     diagnosis                        401     401    401   401      401     403   yes      yes            yes
@@ -102,6 +103,24 @@ func TestWhoMayUseEachRoute(t *testing.T) {
 	for name, want := range map[string]string{"cluster-admin": "401", "certificate": "yes"} {
 		if got := callers[name].admission(t, http.MethodPost, "backup/schedule", change); got != want {
 			t.Errorf("%s chooses the passphrase: got %s, want %s", name, got, want)
+		}
+	}
+}
+
+// A machine that is refused logs the response, and its operator has nothing else to go by.
+func TestAMachineLearnsWhyItsCertificateIsRefused(t *testing.T) {
+	callers := startWithCallers(t)
+	for _, c := range []struct{ caller, method, path, want string }{
+		{"nobody", http.MethodPost, "credential", "no certificate was presented"},
+		{"server", http.MethodPost, "credential", `server "s2-00000002", and only [agent] may do this`},
+		{"nobody", http.MethodGet, "repair/offer", "no certificate was presented"},
+		{"node", http.MethodGet, "repair/offer", `agent "w1", and only [server] may do this`},
+	} {
+		from := callers[c.caller]
+		req := rpc.Request{Method: c.method, URL: "https://" + from.address + wire.PathPrefix + c.path}
+		err := rpc.CallInto(t.Context(), from.transport.RoundTrip, req, nil)
+		if err == nil || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%s asks for %s: got %v, want %q", c.caller, c.path, err, c.want)
 		}
 	}
 }

@@ -53,10 +53,9 @@ type Rule struct {
 const NeedsCertificate = needsAdmin + ": the backups' passphrase and downloads of backups need a server's admin.kubeconfig"
 
 const (
-	needsAdmin  = "an administrator certificate is required"
-	needsServer = "a server certificate is required"
-	needsAgent  = "a valid agent certificate is required"
-	needsNode   = needsAgent + "; if this machine's Node was deleted, it must join again with a join token and a new key"
+	needsAdmin = "an administrator certificate is required"
+	needsAgent = "a valid agent certificate is required"
+	needsNode  = needsAgent + "; if this machine's Node was deleted, it must join again with a join token and a new key"
 )
 
 // table has the paths below wire.PathPrefix. One that ends with a slash stands for all below it.
@@ -67,11 +66,11 @@ var table = map[string]Rule{
 	"standing":  {Who: Server},
 	"clone":     {Who: Server},
 	"server-ca": {Who: Server},
-	"repair/":   {Who: Server, refusal: needsServer},
+	"repair/":   {Who: Server},
 
 	"renew":         {Who: NodeKey},
 	"node-ca":       {Who: NodeKey},
-	"credential":    {Who: NodeKey, refusal: needsAgent},
+	"credential":    {Who: NodeKey},
 	"heartbeat":     {Who: Node, refusal: needsNode},
 	"volume-tasks":  {Who: Node, refusal: needsAgent},
 	"volume-relay/": {Who: Node, refusal: needsAgent},
