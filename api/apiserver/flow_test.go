@@ -39,7 +39,7 @@ func TestGreedyClientDelaysNobody(t *testing.T) {
 	send := func(token, method, path, contentType, body string) {
 		go func() { codes <- f.as(token, method, path, contentType, body).code }()
 	}
-	writes := f.server.forwardQueue
+	writes := f.server.forwarder.queue
 	for i := range many {
 		send("admin", "GET", configMaps, "", "")
 		send("admin", "POST", configMaps, codec.TypeJSON, fmt.Sprintf(`{"metadata":{"name":"greedy-%d"}}`, i))

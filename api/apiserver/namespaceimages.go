@@ -28,61 +28,61 @@ import (
 const maxNamespaceImports = 32
 
 // ImageCollection is the leader's loop that keeps two copies of the imports in use, and removes what no catalog has.
-func (s *Server) ImageCollection(term uint64) loop.Loop { return s.namespaceImages.Collection(term) }
+func (s *Server) ImageCollection(term uint64) loop.Loop { return s.images.service.Collection(term) }
 
-// handleNamespaceImages serves namespaces/NAME/images; package imported has the protocol.
-func (s *Server) handleNamespaceImages(w http.ResponseWriter, r *http.Request, info request.Info) (any, error) {
-	view, err := s.authorizeImages(r, info)
+// handleNamespace serves namespaces/NAME/images; package imported has the protocol.
+func (im *imageRoutes) handleNamespace(w http.ResponseWriter, r *http.Request, info request.Info) (any, error) {
+	view, err := im.authorize(r, info)
 	if err != nil {
 		return nil, err
 	}
 	namespace, user := info.Name, authn.FromContext(r.Context()).User
-	if !s.namespaceImports.TryAcquire(namespace, 1) {
+	if !im.ofNamespaces.TryAcquire(namespace, 1) {
 		return nil, apierrors.NewTooManyRequests(fmt.Sprintf("namespace %s has too many image imports in flight", namespace), 1)
 	}
-	defer s.namespaceImports.Release(namespace, 1)
+	defer im.ofNamespaces.Release(namespace, 1)
 	switch info.Verb {
 	case "get":
-		return s.namespaceImages.List(view, namespace)
+		return im.service.List(view, namespace)
 	case "delete":
 		names := info.Query[wire.ImageParamName]
-		return names, s.namespaceImages.Remove(r.Context(), view, namespace, names)
+		return names, im.service.Remove(r.Context(), view, namespace, names)
 	}
 	caller := imports.Caller{User: user, Namespace: namespace, From: info.Query.Get(imported.ParamFrom)}
 	if caller.From != "" {
 		source := info
 		source.Verb, source.Name, source.Namespace = "create", caller.From, caller.From
-		if err := s.authz.Authorize(view, authn.FromContext(r.Context()), source); err != nil {
+		if err := im.authz.Authorize(view, authn.FromContext(r.Context()), source); err != nil {
 			return nil, err
 		}
 	}
 	step := info.Query.Get(imported.ParamStep)
 	if step == imported.StepSend {
-		return s.sendBuild(w, r, info, view, caller)
+		return im.sendBuild(w, r, info, view, caller)
 	}
 	if step == imported.StepRestore {
-		return struct{}{}, s.restoreImages(w, r, info, view)
+		return struct{}{}, im.restore(w, r, info, view)
 	}
 	var release imported.Release
-	if err := s.receiveList(w, r, info, &release); err != nil {
+	if err := im.receiveList(w, r, info, &release); err != nil {
 		return nil, err
 	}
 	switch step {
 	case imported.StepPlan:
-		return s.namespaceImages.Plan(r.Context(), view, caller, release)
+		return im.service.Plan(r.Context(), view, caller, release)
 	case imported.StepTag:
 		var images []wire.ImportedImage
 		for _, name := range slices.Sorted(maps.Keys(release.Tags)) {
 			images = append(images, wire.ImportedImage{Name: name, Digest: release.Tags[name]})
 		}
 		auditImages(w, images)
-		return s.namespaceImages.Tag(r.Context(), view, namespace, user, release)
+		return im.service.Tag(r.Context(), view, namespace, user, release)
 	}
 	return nil, apierrors.NewBadRequest(fmt.Sprintf("an import has no step %.20q: use `sheepctl image import`", step))
 }
 
-func (s *Server) receiveList(w http.ResponseWriter, r *http.Request, info request.Info, list any) error {
-	return s.receiveUpload(w, r, info, func(_ context.Context, body io.Reader) error {
+func (im *imageRoutes) receiveList(w http.ResponseWriter, r *http.Request, info request.Info, list any) error {
+	return im.receiveUpload(w, r, info, func(_ context.Context, body io.Reader) error {
 		data, err := io.ReadAll(io.LimitReader(body, imported.MaxHeader))
 		if err == nil {
 			err = json.Unmarshal(data, list)
@@ -94,15 +94,15 @@ func (s *Server) receiveList(w http.ResponseWriter, r *http.Request, info reques
 	})
 }
 
-// restoreImages gives builds by their digests alone, so it is for those who may import any image on any node.
-func (s *Server) restoreImages(w http.ResponseWriter, r *http.Request, info request.Info, view *fsm.View) error {
+// restore gives builds by their digests alone, so it is for those who may import any image on any node.
+func (im *imageRoutes) restore(w http.ResponseWriter, r *http.Request, info request.Info, view *fsm.View) error {
 	onNodes := request.Info{Verb: info.Verb, GVR: corev1.SchemeGroupVersion.WithResource("nodes"), Subresource: info.Subresource}
 	onNodes.Kind, onNodes.Path, onNodes.Query = resource.ByGroupResource("nodes"), info.Path, info.Query
-	if err := s.authz.Authorize(view, authn.FromContext(r.Context()), onNodes); err != nil {
+	if err := im.authz.Authorize(view, authn.FromContext(r.Context()), onNodes); err != nil {
 		return err
 	}
 	var restoration imported.Restoration
-	if err := s.receiveList(w, r, info, &restoration); err != nil {
+	if err := im.receiveList(w, r, info, &restoration); err != nil {
 		return err
 	}
 	var images []wire.ImportedImage
@@ -110,18 +110,18 @@ func (s *Server) restoreImages(w http.ResponseWriter, r *http.Request, info requ
 		images = append(images, wire.ImportedImage{Name: item.Name().String(), Digest: item.Digest})
 	}
 	auditImages(w, images)
-	return s.namespaceImages.Restore(r.Context(), view, info.Name, restoration)
+	return im.service.Restore(r.Context(), view, info.Name, restoration)
 }
 
-func (s *Server) sendBuild(w http.ResponseWriter, r *http.Request, info request.Info, view *fsm.View, caller imports.Caller) (
+func (im *imageRoutes) sendBuild(w http.ResponseWriter, r *http.Request, info request.Info, view *fsm.View, caller imports.Caller) (
 	result imported.Shipped, err error,
 ) {
 	_, params, err := mime.ParseMediaType(r.Header.Get("Content-Type"))
 	if err != nil || params["boundary"] == "" {
 		return result, apierrors.NewBadRequest("the upload is no multipart body: use `sheepctl image import`")
 	}
-	err = s.receiveUpload(w, r, info, func(ctx context.Context, body io.Reader) (err error) {
-		result, err = s.namespaceImages.Send(ctx, view, caller, body, params["boundary"])
+	err = im.receiveUpload(w, r, info, func(ctx context.Context, body io.Reader) (err error) {
+		result, err = im.service.Send(ctx, view, caller, body, params["boundary"])
 		return err
 	})
 	auditImages(w, result.Images)

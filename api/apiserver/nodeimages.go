@@ -9,11 +9,15 @@ import (
 	"net/url"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/shepherd-project/shepherd/api/apiserver/internal/authn"
+	"github.com/shepherd-project/shepherd/api/apiserver/internal/authz"
+	"github.com/shepherd-project/shepherd/api/apiserver/internal/fairqueue"
+	"github.com/shepherd-project/shepherd/api/apiserver/internal/imports"
 	"github.com/shepherd-project/shepherd/api/apiserver/internal/request"
 	"github.com/shepherd-project/shepherd/api/apiserver/internal/response"
 	"github.com/shepherd-project/shepherd/api/apiserver/internal/tunnel"
@@ -30,19 +34,43 @@ const (
 	maxAuditImages     = 4 << 10
 )
 
+// imageRoutes lists, imports, exports and removes the images of nodes and of namespaces, and limits those requests.
+// It is safe for concurrent use.
+type imageRoutes struct {
+	cfg       *Config
+	authz     *authz.Authorizer
+	service   *imports.Service
+	readView  func(ctx context.Context, revision uint64) (*fsm.View, error)
+	whileOpen func(*http.Request, request.Info) (context.Context, context.CancelFunc)
+
+	toNodes      atomic.Int32       // imports to nodes in flight
+	ofNamespaces *fairqueue.Limiter // exports, and requests for the images of namespaces, in flight
+}
+
+func newImageRoutes(s *Server) *imageRoutes {
+	cfg := &s.cfg
+	service := &imports.Service{Store: cfg.Store, Decoder: cfg.Decoder, Consensus: cfg.Consensus, Agents: s.tunnel.Send, Logger: cfg.Logger}
+	return &imageRoutes{
+		cfg: cfg, authz: s.authz, service: service, readView: s.readView, whileOpen: s.whileOpen,
+		ofNamespaces: fairqueue.NewLimiter(maxNamespaceImports),
+	}
+}
+
 // serveImages serves the images of a node or of a namespace. No layer is buffered or goes through Raft.
 // The response begins when the node is done, so the audit log has the outcome.
 func (s *Server) serveImages(w http.ResponseWriter, r *http.Request, info request.Info) {
 	if !needsEveryAgent(info.Query.Get(imported.ParamStep)) {
 		r = r.WithContext(tunnel.UnlessAbsent(r.Context()))
 	}
-	handle := s.handleNodeImages
+	handle := s.images.handleNode
 	if info.Kind.Resource == "namespaces" {
-		handle = s.handleNamespaceImages
+		handle = s.images.handleNamespace
 		info.Namespace = info.Name // a refusal then names the namespace in which the role is missing
 	}
 	if info.Verb == "create" && info.Query.Get(imported.ParamStep) == imported.StepExport {
-		s.serveImageExport(w, r, info)
+		if err := s.images.export(w, r, info); err != nil {
+			s.writeError(w, r, err)
+		}
 		return
 	}
 	result, err := handle(w, r, info)
@@ -72,15 +100,15 @@ func auditImages(w http.ResponseWriter, images []wire.ImportedImage) {
 	}
 }
 
-// authorizeImages authorizes and validates a request for the images of a node or of a namespace.
-func (s *Server) authorizeImages(r *http.Request, info request.Info) (*fsm.View, error) {
-	ctx, cancel := context.WithTimeout(r.Context(), s.cfg.RequestTimeout)
+// authorize authorizes and validates a request for the images of a node or of a namespace.
+func (im *imageRoutes) authorize(r *http.Request, info request.Info) (*fsm.View, error) {
+	ctx, cancel := context.WithTimeout(r.Context(), im.cfg.RequestTimeout)
 	defer cancel()
-	view, err := s.readView(ctx, 0)
+	view, err := im.readView(ctx, 0)
 	if err != nil {
 		return nil, err
 	}
-	if err := s.authz.Authorize(view, authn.FromContext(ctx), info); err != nil {
+	if err := im.authz.Authorize(view, authn.FromContext(ctx), info); err != nil {
 		return nil, err
 	}
 	switch {
@@ -98,24 +126,24 @@ func errArchiveTooLarge() error {
 	return apierrors.NewRequestEntityTooLargeError(fmt.Sprintf("the limit for an image archive is %d GiB: import it on the node itself", wire.MaxImageArchive>>30))
 }
 
-// handleNodeImages lists a node's imports, removes some, or streams an archive to its agent.
-func (s *Server) handleNodeImages(w http.ResponseWriter, r *http.Request, info request.Info) (any, error) {
-	if _, err := s.authorizeImages(r, info); err != nil {
+// handleNode lists a node's imports, removes some, or streams an archive to its agent.
+func (im *imageRoutes) handleNode(w http.ResponseWriter, r *http.Request, info request.Info) (any, error) {
+	if _, err := im.authorize(r, info); err != nil {
 		return nil, err
 	}
 	switch info.Verb {
 	case "get":
-		return s.namespaceImages.Held(r.Context(), info.Name)
+		return im.service.Held(r.Context(), info.Name)
 	case "delete":
-		return s.namespaceImages.RemoveFrom(r.Context(), info.Name, info.Query[wire.ImageParamName])
+		return im.service.RemoveFrom(r.Context(), info.Name, info.Query[wire.ImageParamName])
 	}
-	defer s.imports.Add(-1)
-	if s.imports.Add(1) > maxImageImports {
+	defer im.toNodes.Add(-1)
+	if im.toNodes.Add(1) > maxImageImports {
 		return nil, apierrors.NewTooManyRequests(fmt.Sprintf("this server already has %d image imports in flight", maxImageImports), 1)
 	}
 	var result wire.ImageImport
-	err := s.receiveUpload(w, r, info, func(ctx context.Context, body io.Reader) (err error) {
-		result, err = s.sendArchive(ctx, info.Name, body, r.ContentLength)
+	err := im.receiveUpload(w, r, info, func(ctx context.Context, body io.Reader) (err error) {
+		result, err = im.sendArchive(ctx, info.Name, body, r.ContentLength)
 		return err
 	})
 	auditImages(w, result.Images)
@@ -125,15 +153,15 @@ func (s *Server) handleNodeImages(w http.ResponseWriter, r *http.Request, info r
 type useUpload func(ctx context.Context, body io.Reader) error
 
 // receiveUpload gives the request's body to use, with a size limit, a minimum rate and a timeout.
-func (s *Server) receiveUpload(w http.ResponseWriter, r *http.Request, info request.Info, use useUpload) error {
-	open, closeOpen := s.whileOpen(r, info)
+func (im *imageRoutes) receiveUpload(w http.ResponseWriter, r *http.Request, info request.Info, use useUpload) error {
+	open, closeOpen := im.whileOpen(r, info)
 	defer closeOpen()
 	limited, stop := context.WithTimeoutCause(open, imageImportTimeout,
 		apierrors.NewTimeoutError(fmt.Sprintf("the import took more than %v: import the archive on the node itself", imageImportTimeout), 0))
 	defer stop()
 	ctx, abort := context.WithCancelCause(limited)
 	defer abort(nil)
-	body := &upload{body: r.Body, timeout: s.cfg.RequestTimeout, abort: abort, stopReading: func() { stopReading(w, r) }}
+	body := &upload{body: r.Body, timeout: im.cfg.RequestTimeout, abort: abort, stopReading: func() { stopReading(w, r) }}
 	body.stall = time.AfterFunc(body.timeout, func() {
 		abort(apierrors.NewTimeoutError(fmt.Sprintf("less than %d KiB of the archive reached %s %s in %v", response.ChunkBytes>>10,
 			info.Kind.Singular, info.Name, body.timeout), 0))
@@ -150,14 +178,14 @@ func (s *Server) receiveUpload(w http.ResponseWriter, r *http.Request, info requ
 }
 
 // sendArchive passes the size on, so that the node can refuse at once what cannot fit. It may be -1.
-func (s *Server) sendArchive(ctx context.Context, node string, archive io.Reader, size int64) (result wire.ImageImport, err error) {
+func (im *imageRoutes) sendArchive(ctx context.Context, node string, archive io.Reader, size int64) (result wire.ImageImport, err error) {
 	target := url.URL{Scheme: "http", Host: node, Path: wire.PathImages}
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, target.String(), archive)
 	if err != nil {
 		return result, err
 	}
 	req.ContentLength = size
-	resp, err := s.tunnel.Send(req)
+	resp, err := im.service.Agents(req)
 	if err != nil {
 		return result, err
 	}

@@ -102,12 +102,12 @@ func TestImageImportIsBounded(t *testing.T) {
 		}
 	}
 	stalled(wire.MaxImageArchive+1, 413)
-	f.server.imports.Add(maxImageImports)
+	f.server.images.toNodes.Add(maxImageImports)
 	stalled(100, 429)
-	f.server.imports.Add(-1)
+	f.server.images.toNodes.Add(-1)
 	f.server.cfg.RequestTimeout = time.Second
 	stalled(100, 504)
-	if n := f.server.imports.Load(); n != maxImageImports-1 {
+	if n := f.server.images.toNodes.Load(); n != maxImageImports-1 {
 		t.Errorf("%d imports in flight", n)
 	}
 }

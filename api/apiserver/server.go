@@ -7,7 +7,6 @@ import (
 	"net"
 	"runtime"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -63,20 +62,17 @@ type Server struct {
 	writes *write.Handler
 	random lockedSource
 
+	images      *imageRoutes
+	imageCopies *imagecopy.Broker
+
 	classifier flowcontrol.Classifier
 	memory     *budget.Budget
 	turnstile  fairqueue.Turnstile
-	// writeThrottle limits the writes in flight while this server or the leader is short of CPU time.
-	writeThrottle *fairqueue.Backpressure
-	leaderStarved fairqueue.Starvation
-	// Fair queues for decoding large bodies, for encoding responses, and for forwarding writes.
-	bodyQueue, readQueue, forwardQueue *fairqueue.Queue
+	forwarder  *forwarder
+	// Fair queues for decoding large bodies, and for encoding responses.
+	bodyQueue, readQueue *fairqueue.Queue
 	// Per-client limits on requests and watches in flight.
 	requests, watches *fairqueue.Limiter
-	imports           atomic.Int32 // image imports in flight
-	imageCopies       *imagecopy.Broker
-	namespaceImages   *imports.Service
-	namespaceImports  *fairqueue.Limiter // requests for those in flight, by namespace
 
 	recheckInterval time.Duration // of open requests
 
@@ -139,10 +135,7 @@ func New(cfg Config) (*Server, error) {
 	s.imageCopies = imagecopy.New(imagecopy.Config{
 		Store: cfg.Store, Index: cfg.Index, Decoder: cfg.Decoder, Get: s.tunnel.Get, ReadIndex: cfg.Consensus.ReadIndex, Logger: cfg.Logger,
 	})
-	s.namespaceImages = &imports.Service{
-		Store: cfg.Store, Decoder: cfg.Decoder, Consensus: cfg.Consensus, Agents: s.tunnel.Send, Logger: cfg.Logger,
-	}
-	s.namespaceImports = fairqueue.NewLimiter(maxNamespaceImports)
+	s.images = newImageRoutes(s)
 	s.Admission = newAdmission(s)
 	s.Aggregator = aggregator.New(aggregator.Config{
 		Store: cfg.Store, Decoder: cfg.Decoder, Tunnel: s.tunnel, ReadIndex: cfg.Consensus.ReadIndex, Certificate: cfg.FrontProxy, Logger: cfg.Logger,
@@ -163,9 +156,8 @@ func (s *Server) initLimits() {
 	s.classifier = flowcontrol.Classifier{Store: cfg.Store, Decoder: cfg.Decoder, Logger: cfg.Logger}
 	s.memory = budget.New(cfg.MemoryLimit, cfg.Write.MaxBufferedBytes, cfg.MaxUnreadBytes, s.metrics.memory)
 	s.turnstile = fairqueue.NewTurnstile()
-	s.writeThrottle = fairqueue.NewBackpressure(fairqueue.NewThrottle(func() bool { return s.turnstile.Starved() || s.leaderStarved.Recent() }, flows))
 	s.bodyQueue, s.readQueue = fairqueue.New(halfOfCores, flows), fairqueue.New(halfOfCores, flows)
-	s.forwardQueue = fairqueue.New(cfg.Write.MaxAtOnce, flows)
+	s.forwarder = newForwarder(cfg, s.turnstile, flows)
 	s.requests, s.watches = fairqueue.NewLimiter(cfg.MaxRequests), fairqueue.NewLimiter(cfg.MaxWatches)
 }
 
@@ -216,7 +208,7 @@ func (s *Server) OIDC() *token.Provider { return s.provider }
 // Cancelling ctx does not withdraw a proposal.
 func (s *Server) HandleForwarded(ctx context.Context, req *wire.Request) *wire.Response {
 	if req.Path == imports.PathChange || req.Path == imports.PathRestore {
-		return s.namespaceImages.HandleForwarded(ctx, req)
+		return s.images.service.HandleForwarded(ctx, req)
 	}
 	resp := s.writes.Handle(ctx, req)
 	if resp.Header != nil && s.turnstile.Starved() {

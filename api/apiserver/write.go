@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"sync"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
@@ -13,7 +12,6 @@ import (
 	"github.com/shepherd-project/shepherd/api/apiserver/internal/authn"
 	"github.com/shepherd-project/shepherd/api/apiserver/internal/budget"
 	"github.com/shepherd-project/shepherd/api/apiserver/internal/codec"
-	"github.com/shepherd-project/shepherd/api/apiserver/internal/fairqueue"
 	"github.com/shepherd-project/shepherd/api/apiserver/internal/read"
 	"github.com/shepherd-project/shepherd/api/apiserver/internal/request"
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -22,10 +20,6 @@ import (
 // forwardedHeaders are what the leader needs of a request's header. Nothing
 // that could pass for an identity is among them.
 var forwardedHeaders = []string{"Accept", "Content-Type", "User-Agent"}
-
-// headerStarved is in the responses of a leader that is short of CPU time. The receiving
-// server removes it; one of an earlier release passes it on, which does no harm.
-const headerStarved = "Shepherd-Starved"
 
 // serveWrite is the receiving half of a write, on any replica: it buffers the body and forwards the
 // request to the leader. After a failover it is resent under the same ID, so a client sees one effect
@@ -46,7 +40,7 @@ func (s *Server) forwardWrite(w http.ResponseWriter, r *http.Request, info reque
 	if err := s.checkKind(r.Context(), info); err != nil {
 		return err
 	}
-	done, err := s.admitWrite(r)
+	done, err := s.forwarder.admit(r)
 	if err != nil {
 		return err
 	}
@@ -67,13 +61,13 @@ func (s *Server) forwardWrite(w http.ResponseWriter, r *http.Request, info reque
 	}
 	defer func() { reserved.Release() }()
 
-	resp, err := s.forwardQueued(r.Context(), leaderRequest(r, info, contentType, body))
+	resp, err := s.forwarder.forward(r.Context(), leaderRequest(r, info, contentType, body))
 	done()
 	if err := forwardFailure(r, info, resp, err); err != nil {
 		return err
 	}
 	s.recordLeaseRenewal(r.Context(), info, resp.Status)
-	responseType := s.relayHeaders(w, resp)
+	responseType := relayHeaders(w, resp)
 	apistatus.AddWarnings(w.Header(), warnings)
 	handedOver := reserved
 	reserved = nil // writeReserved releases it
@@ -135,7 +129,7 @@ func leaderRequest(r *http.Request, info request.Info, contentType string, body 
 	return req
 }
 
-// forwardFailure returns the client's error for the result of forwardQueued, or nil if the leader has responded.
+// forwardFailure returns the client's error for the result of forwarder.forward, or nil if the leader has responded.
 func forwardFailure(r *http.Request, info request.Info, resp *wire.Response, err error) error {
 	ended := r.Context().Err()
 	switch {
@@ -162,13 +156,9 @@ func (s *Server) recordLeaseRenewal(ctx context.Context, info request.Info, stat
 	}
 }
 
-// relayHeaders takes the leader's headers that are for this server, and passes the others on. It returns the type of
+// relayHeaders takes the leader's headers that are for the audit log, and passes the others on. It returns the type of
 // the response's body.
-func (s *Server) relayHeaders(w http.ResponseWriter, resp *wire.Response) (contentType string) {
-	if resp.Header[headerStarved] != nil {
-		delete(resp.Header, headerStarved)
-		s.leaderStarved.Record()
-	}
+func relayHeaders(w http.ResponseWriter, resp *wire.Response) (contentType string) {
 	takeAuditHeaders(w, resp.Header)
 	header := w.Header()
 	contentType = codec.TypeJSON
@@ -183,42 +173,4 @@ func (s *Server) relayHeaders(w http.ResponseWriter, resp *wire.Response) (conte
 		header[http.CanonicalHeaderKey(name)] = values
 	}
 	return contentType
-}
-
-// errWriteQueueTimeout is the response to a write that was never forwarded.
-var errWriteQueueTimeout = apierrors.NewTooManyRequests("the change was not made: timed out in the write queue", 1)
-
-// admitWrite waits for the throttle, before any work on the body. It drops a write whose client has
-// left or whose deadline has passed. The caller must call done, and may do so again.
-func (s *Server) admitWrite(r *http.Request) (done func(), err error) {
-	ctx := r.Context()
-	end, err := s.writeThrottle.Acquire(ctx, fairqueue.FromContext(ctx), fairqueue.Source{
-		User: authn.FromContext(ctx).SenderName(), Conn: r.RemoteAddr,
-		Pause: func() (resume, drop func()) {
-			if s.cfg.PauseReads == nil {
-				return nil, nil
-			}
-			return s.cfg.PauseReads(r)
-		},
-	})
-	if err != nil {
-		return nil, errWriteQueueTimeout
-	}
-	s.turnstile.Pass()
-	if ctx.Err() != nil {
-		end()
-		return nil, apierrors.NewTimeoutError("the change was not made: the request timed out before it was forwarded", 0)
-	}
-	return sync.OnceFunc(end), nil
-}
-
-// forwardQueued forwards a write through the fair queue, so that one client's many writes cannot build
-// a long backlog on the leader.
-func (s *Server) forwardQueued(ctx context.Context, req *wire.Request) (*wire.Response, error) {
-	end, err := s.forwardQueue.Acquire(ctx, fairqueue.FromContext(ctx))
-	if err != nil {
-		return nil, errWriteQueueTimeout
-	}
-	defer end()
-	return s.cfg.Consensus.Forward(ctx, req)
 }
