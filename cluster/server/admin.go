@@ -2,16 +2,11 @@ package server
 
 import (
 	"context"
-	"crypto/x509"
 	"fmt"
 	"maps"
 	"net/http"
-	"strings"
-	"time"
 
-	"github.com/shepherd-project/shepherd/api/base/backoff"
 	"github.com/shepherd-project/shepherd/api/wire"
-	"github.com/shepherd-project/shepherd/cluster/internal/routes"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -25,39 +20,10 @@ import (
 // on the leader. What needs no leader gets only the first check, because an administrator must get
 // in without a quorum.
 
-const (
-	// headerAdmin carries the generation and key of a forwarded write's certificate.
-	headerAdmin = "Shepherd-Admin-Credential"
-	// renewalTimeout limits the wait for this server's admin.kubeconfig, and renewalPoll paces it.
-	renewalTimeout, renewalPoll = 15 * time.Second, 20 * time.Millisecond
-)
+// headerAdmin carries the generation and key of a forwarded write's certificate.
+const headerAdmin = "Shepherd-Admin-Credential"
 
 type adminKey struct{}
-
-// enforceRotations must be called before the HTTP server and upkeep start.
-func (srv *instance) enforceRotations() {
-	saved := srv.home.AdminGeneration()
-	srv.savedGeneration.Store(&saved)
-	srv.undated = pki.NewVerifier(srv.home.CA, nil)
-	srv.rotated = make(chan struct{}, 1)
-	srv.http.Handler = srv.refuseRevokedAdmins(srv.explainDates(srv.http.Handler))
-	srv.port.SetRevokedAdmins(srv.adminRevoked)
-	srv.port.SetInside(srv.isOfPodOrNode)
-	srv.loops.Go(srv.watchRotations)
-}
-
-// adminGeneration is the current generation as far as this server knows. After a restart, its state
-// may be that of an old snapshot until there is a leader. Its own certificate has kept the generation.
-func (srv *instance) adminGeneration() string {
-	if saved := *srv.savedGeneration.Load(); saved != "" && srv.node.Ready() != nil {
-		return saved
-	}
-	return join.AdminGeneration(srv.store.View())
-}
-
-func (srv *instance) adminRevoked(cert *x509.Certificate) bool {
-	return !pki.AdminCredentialOf(cert).ValidIn(srv.adminGeneration())
-}
 
 // refuseRevokedAdmins makes the check on arrival, for all routes.
 func (srv *instance) refuseRevokedAdmins(next http.Handler) http.Handler {
@@ -72,7 +38,7 @@ func (srv *instance) refuseRevokedAdmins(next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 			return
 		}
-		switch valid, err := srv.checkAdmin(r, credential); {
+		switch valid, err := srv.admin.check(r, credential); {
 		case valid:
 			next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), adminKey{}, credential)))
 		case err != nil: // no 401, so that the client tries another server
@@ -116,30 +82,10 @@ func (srv *instance) adminCredential(r *http.Request) (pki.AdminCredential, bool
 	return pki.AdminCredentialOf(r.TLS.PeerCertificates[0]), true
 }
 
-// checkAdmin catches up with the leader before a refusal, and before a request that manages the
-// cluster. If it cannot, it goes by what this server knows, and also returns the reason.
-func (srv *instance) checkAdmin(r *http.Request, credential pki.AdminCredential) (valid bool, _ error) {
-	if credential.ValidIn(srv.adminGeneration()) && !managesCluster(r.URL.Path) {
-		return true, nil
-	}
-	ctx, cancel := context.WithTimeout(r.Context(), catchUpTimeout)
-	defer cancel()
-	if err := srv.node.ReadIndex(ctx); err != nil {
-		return credential.ValidIn(srv.adminGeneration()), err
-	}
-	return credential.ValidIn(join.AdminGeneration(srv.store.View())), nil
-}
-
-// managesCluster reports whether a path is about members, keys or backups. It leaves out those of
-// Shepherd's own paths that must respond at once without a leader.
-func managesCluster(path string) bool {
-	return strings.HasPrefix(path, wire.PathPrefix) && !routes.For(path).Leaderless
-}
-
 // confirmAdmin makes the check after a read index.
-func (srv *instance) confirmAdmin(ctx context.Context) error {
+func confirmAdmin(ctx context.Context, view *fsm.View) error {
 	credential, isAdmin := ctx.Value(adminKey{}).(pki.AdminCredential)
-	if isAdmin && !credential.ValidIn(join.AdminGeneration(srv.store.View())) {
+	if isAdmin && !credential.ValidIn(join.AdminGeneration(view)) {
 		return join.ErrAdminRevoked
 	}
 	return nil
@@ -158,69 +104,10 @@ func withAdmin(ctx context.Context, req *wire.Request) *wire.Request {
 }
 
 // fromRevokedAdmin makes the check on the leader.
-func (srv *instance) fromRevokedAdmin(req *wire.Request) bool {
+func fromRevokedAdmin(req *wire.Request, view *fsm.View) bool {
 	values := req.Header[headerAdmin]
 	if len(values) != 2 {
 		return false
 	}
-	return !pki.AdminCredential{Generation: values[0], Key: values[1]}.ValidIn(join.AdminGeneration(srv.store.View()))
-}
-
-// watchRotations closes connections and wakes upkeep as rotations are applied, until the server stops.
-func (srv *instance) watchRotations() {
-	var seen string
-	var seenCA *fsm.Object
-	check := func() {
-		view := srv.store.View()
-		generation, ca := join.AdminGeneration(view), view.Get(join.CAKey)
-		if generation == seen && ca == seenCA {
-			return
-		}
-		seen, seenCA = generation, ca
-		srv.closeRevokedAdmins()
-		select {
-		case srv.rotated <- struct{}{}:
-		default:
-		}
-	}
-	srv.followEvents(fsm.ReservationResource, check, func(fsm.Key) { check() })
-}
-
-func (srv *instance) closeRevokedAdmins() {
-	if n := srv.port.CloseRevokedAdmins(); n > 0 {
-		srv.logger.Info("closed the connections of revoked administrator certificates", "connections", n)
-	}
-}
-
-// followRotation brings admin.kubeconfig to the current generation.
-func (srv *instance) followRotation() error {
-	generation := srv.adminGeneration()
-	if generation == *srv.savedGeneration.Load() {
-		return nil
-	}
-	srv.closeRevokedAdmins() // those that came before the state had caught up
-	if err := srv.home.ReplaceAdmin(generation, srv.cfg.CertificateTTL, srv.now()); err != nil {
-		return err
-	}
-	if err := srv.home.WriteKubeconfig(srv.cfg.Advertise, srv.cfg.sharedAddress(), srv.node.Servers()); err != nil {
-		return err
-	}
-	srv.savedGeneration.Store(&generation)
-	srv.logger.Info("the administrator credentials were rotated; " + join.KubeconfigFile + " has a new key")
-	return nil
-}
-
-// serveRotation responds once this server has followed every rotation so far.
-func (srv *instance) serveRotation(r *http.Request) (struct{}, error) {
-	ctx, cancel := context.WithTimeout(r.Context(), renewalTimeout)
-	defer cancel()
-	if err := srv.node.ReadIndex(ctx); err != nil {
-		return struct{}{}, err
-	}
-	for *srv.savedGeneration.Load() != join.AdminGeneration(srv.store.View()) {
-		if !backoff.Sleep(ctx, renewalPoll) {
-			return struct{}{}, fmt.Errorf("it has not renewed its %s; its log says why", join.KubeconfigFile)
-		}
-	}
-	return struct{}{}, nil
+	return !pki.AdminCredential{Generation: values[0], Key: values[1]}.ValidIn(join.AdminGeneration(view))
 }

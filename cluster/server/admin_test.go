@@ -26,13 +26,13 @@ func TestRotationOvertakesARequest(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := srv.confirmAdmin(ctx); err != nil || srv.fromRevokedAdmin(write) {
+	if err := confirmAdmin(ctx, srv.store.View()); err != nil || fromRevokedAdmin(write, srv.store.View()) {
 		t.Fatalf("refused before the rotation: %v", err)
 	}
 
 	rotation := fsm.Op{Verb: fsm.Create, Key: fsm.Key{Resource: fsm.ReservationResource, Name: "admin/generation"}, UID: "1", Data: []byte("new")}
 	srv.store.Apply(&raft.Log{Index: 1, Term: 1, Data: fsm.EncodeEntry([]fsm.Command{{Term: 1, Ops: []fsm.Op{rotation}}})})
-	if err := srv.confirmAdmin(ctx); !errors.Is(err, join.ErrAdminRevoked) {
+	if err := confirmAdmin(ctx, srv.store.View()); !errors.Is(err, join.ErrAdminRevoked) {
 		t.Fatalf("a read: %v, want ErrAdminRevoked", err)
 	}
 	if got := srv.handleForwarded(t.Context(), write).Status; got != http.StatusUnauthorized {

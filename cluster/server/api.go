@@ -35,7 +35,7 @@ func (srv *instance) handleForwarded(ctx context.Context, req *wire.Request) *wi
 	switch {
 	case f == nil, !srv.notSuperseded.Load():
 		return &wire.Response{NotLeader: true} // still starting
-	case srv.fromRevokedAdmin(req):
+	case fromRevokedAdmin(req, srv.store.View()):
 		return adminRefusal()
 	case req.Path == serverlist.PathRecord:
 		return srv.serverList.HandleForwarded(ctx, req)
@@ -58,11 +58,12 @@ func (srv *instance) handleForwarded(ctx context.Context, req *wire.Request) *wi
 func (srv *instance) startAPI() (err error) {
 	cfg := srv.cfg.API
 	srv.serverList = srv.newServerList()
+	srv.admin = newAdminRotation(srv)
 	srv.decoder = resource.NewDecoder(cfg.DecoderBytes)
 	srv.gate, err = join.NewGate(join.GateConfig{
 		CA: srv.home.CA, Keys: srv.home.Keys, Store: srv.store, Cluster: srv.node, Name: srv.home.Name(), DataDir: srv.cfg.DataDir,
 		CertificateTTL: srv.cfg.CertificateTTL, TokenTTL: srv.cfg.TokenTTL, Agents: srv.serverList, Logger: srv.logger,
-		OwnCA: srv.describeCA, Source: srv.home.Server, Dial: srv.cfg.Dial, Decoder: srv.decoder,
+		OwnCA: srv.ca.describe, Source: srv.home.Server, Dial: srv.cfg.Dial, Decoder: srv.decoder,
 	})
 	if err != nil {
 		return err
@@ -102,24 +103,23 @@ func (srv *instance) startAPI() (err error) {
 	cfg.Reports = health.Reports(srv.monitor, srv.recorder)
 	own := srv.ownRoutes()
 	cfg.Paths, cfg.PauseReads = srv.rbacPaths(own), port.PauseReads
-	if err := srv.deriveKeys(); err != nil {
+	if err := srv.ca.deriveKeys(); err != nil {
 		return err
 	}
-	cfg.FrontProxy = srv.frontProxyClient
+	cfg.FrontProxy = srv.ca.frontProxyClient
 	if srv.api, err = apiserver.New(cfg); err != nil {
 		return err
 	}
 	srv.forwards.Store(&forwards{node: srv.node, gate: srv.gate, api: srv.api})
 	routes := split(srv.dispatch(own), dashboard.Handler(srv.api))
 	srv.http = &http.Server{
-		Handler:             srv.dated(srv.sendAway(routes)),
+		Handler:             srv.refuseRevokedAdmins(srv.explainDates(srv.dated(srv.sendAway(routes)))),
 		ReadHeaderTimeout:   10 * time.Second,
 		IdleTimeout:         3 * time.Minute,
 		MaxHeaderBytes:      64 << 10,
 		MaxHeaderValueCount: port.MaxHeaderValues,
 		ErrorLog:            srv.logger.Named("http").StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug}),
 	}
-	srv.enforceRotations()
 	port.TendClients(srv.http, srv.now, srv.tokenOwner)
 	// All watches of a client share one connection.
 	// Its window is the sum of its streams', so that a body that is queued for memory blocks no other.
@@ -131,6 +131,11 @@ func (srv *instance) startAPI() (err error) {
 		return err
 	}
 	srv.port.SetRevoked(srv.revoked)
+	srv.port.SetRevokedAdmins(srv.admin.isRevoked)
+	srv.port.SetInside(srv.isOfPodOrNode)
+	srv.loops.Go(func() {
+		srv.followEvents(fsm.ReservationResource, srv.admin.notice, func(fsm.Key) { srv.admin.notice() })
+	})
 	srv.loops.Go(srv.closeRevoked)
 	srv.loops.Go(srv.announceSteps)
 	srv.loops.Go(srv.expireDecoded)

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"net/netip"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -34,11 +35,28 @@ type derivedKeys struct {
 	frontProxyCA string          // of all accepted keys
 }
 
+// caKeeper makes the server follow the record of the CA, and keeps what the server derives from the CA.
+// Only upkeep may call run.
+type caKeeper struct {
+	srv *instance
+
+	derived   atomic.Pointer[derivedKeys]
+	state     atomic.Pointer[join.ServerCA]
+	announced atomic.Pointer[string] // the value of join.HeaderCAStage
+
+	// These belong to run.
+	followed      *fsm.Object // the record that is in use
+	stage         string
+	failing       trouble
+	reported      bool
+	bridgeChecked time.Time
+}
+
 // deriveKeys makes the tokens and the front proxy follow the CA.
-func (srv *instance) deriveKeys() error {
+func (k *caKeeper) deriveKeys() error {
 	var keys derivedKeys
 	var sources []token.KeySource
-	for _, ca := range srv.home.CA.Accepted() {
+	for _, ca := range k.srv.home.CA.Accepted() {
 		proxy, err := ca.FrontProxy()
 		if err != nil {
 			return err
@@ -49,19 +67,107 @@ func (srv *instance) deriveKeys() error {
 		keys.frontProxyCA += string(proxy.CertPEM())
 		sources = append(sources, ca.SigningKey)
 	}
-	srv.derived.Store(&keys)
-	return srv.tokens.SetKeys(sources[0], sources[1:]...)
+	k.derived.Store(&keys)
+	return k.srv.tokens.SetKeys(sources[0], sources[1:]...)
 }
 
-func (srv *instance) frontProxyClient() (*tls.Certificate, error) {
-	return srv.derived.Load().frontProxy.Client(srv.now())
+func (k *caKeeper) frontProxyClient() (*tls.Certificate, error) {
+	return k.derived.Load().frontProxy.Client(k.srv.now())
 }
 
-func (srv *instance) describeCA() join.ServerCA {
-	if state := srv.caState.Load(); state != nil {
+func (k *caKeeper) describe() join.ServerCA {
+	if state := k.state.Load(); state != nil {
 		return *state
 	}
 	return join.ServerCA{}
+}
+
+// run needs a state that has caught up. A failure keeps the server ready, because its peers still accept it in the phase before.
+func (k *caKeeper) run(ctx context.Context) {
+	srv := k.srv
+	var problem string
+	if err := k.follow(); err != nil {
+		problem = err.Error()
+		if k.failing.worthALine(time.Now()) {
+			srv.logger.Warn("cannot follow the replacement of the cluster's CA; retrying", "error", err)
+		}
+	}
+	k.state.Store(&join.ServerCA{Stage: k.stage, Admin: pki.AdminCredentialOf(srv.home.Admin.Leaf()), Problem: problem})
+
+	if _, leading := srv.node.Leadership(); !leading || !srv.home.CA.HasBridge() || time.Since(k.bridgeChecked) < bridgeInterval {
+		return
+	}
+	k.bridgeChecked = time.Now()
+	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
+	defer cancel()
+	if err := srv.gate.EndBridge(ctx); err != nil {
+		srv.logger.Debug("cannot check whether pods still need the former CA", "error", err)
+	}
+}
+
+func (k *caKeeper) follow() error {
+	view := k.srv.store.View()
+	object := view.Get(join.CAKey)
+	if object == k.followed && k.stage != "" {
+		return nil
+	}
+	record, err := join.ReadCARecord(view)
+	if err != nil {
+		return err
+	}
+	if record.Phase != join.CADone && !k.reported {
+		k.reported = true
+		k.reportUnfinished()
+	}
+	if object != nil {
+		if err := k.use(record); err != nil {
+			return err
+		}
+	}
+	k.followed, k.stage = object, record.Stage()
+	return nil
+}
+
+// use can be repeated after a failure of any step.
+func (k *caKeeper) use(record join.CARecord) error {
+	srv := k.srv
+	if err := srv.home.FollowCA(record); err != nil {
+		return err
+	}
+	if err := k.deriveKeys(); err != nil {
+		return err
+	}
+	srv.api.Aggregator.Reconnect()
+	closed := srv.port.CloseUntrusted()
+	if err := srv.renew(); err != nil {
+		return err
+	}
+	if err := srv.home.WriteKubeconfig(srv.cfg.Advertise, srv.cfg.sharedAddress(), srv.node.Servers()); err != nil {
+		return err
+	}
+	k.announced.Store(new(record.Stage()))
+	if record.Phase.AwaitsNodes() {
+		srv.serverList.WakeAgents() // or they would learn of the stage with their next heartbeat
+	}
+	srv.logger.Info("this server follows the cluster's CA", "stage", record.Stage(), "closed connections", closed)
+	return nil
+}
+
+// reportUnfinished tells `sheepctl doctor` of a replacement that the operator has left.
+func (k *caKeeper) reportUnfinished() {
+	k.srv.watchInput(optional.Config{
+		Check: "ca-rotation", Subject: "the CA", Effect: "the replacement of the CA cannot continue", Remedy: "upgrade this server",
+		Try: func(context.Context) (optional.State, error) {
+			record, err := join.ReadCARecord(k.srv.store.View())
+			if err != nil || record.Phase == join.CADone {
+				return optional.State{Evidence: "the replacement of the CA is complete"}, err
+			}
+			return optional.State{
+				Warning: "the replacement of the CA that began at " + record.Began.Format(time.RFC3339) + " is not complete",
+				Remedy:  "run `sheepctl cluster rotate-ca` again with its flags, unless that is running",
+			}, nil
+		},
+	})
 }
 
 // isOfPodOrNode errs towards yes, because a pod that needs the bridge fails without it.
@@ -77,101 +183,6 @@ func (srv *instance) isOfPodOrNode(ip netip.Addr) bool {
 	}
 	return slices.ContainsFunc(nodes, func(node *corev1.Node) bool {
 		return slices.ContainsFunc(node.Status.Addresses, isAddress) || slices.ContainsFunc(node.Spec.PodCIDRs, contains)
-	})
-}
-
-// caKeeper follows the record. It runs in the goroutine that renews the certificates.
-type caKeeper struct {
-	followed      *fsm.Object // the record that is in use
-	stage         string
-	failing       trouble
-	reported      bool
-	bridgeChecked time.Time
-}
-
-// run needs a state that has caught up. A failure keeps the server ready, because its peers still accept it in the phase before.
-func (k *caKeeper) run(ctx context.Context, srv *instance) {
-	var problem string
-	if err := k.follow(srv); err != nil {
-		problem = err.Error()
-		if k.failing.worthALine(time.Now()) {
-			srv.logger.Warn("cannot follow the replacement of the cluster's CA; retrying", "error", err)
-		}
-	}
-	srv.caState.Store(&join.ServerCA{Stage: k.stage, Admin: pki.AdminCredentialOf(srv.home.Admin.Leaf()), Problem: problem})
-
-	if _, leading := srv.node.Leadership(); !leading || !srv.home.CA.HasBridge() || time.Since(k.bridgeChecked) < bridgeInterval {
-		return
-	}
-	k.bridgeChecked = time.Now()
-	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
-	defer cancel()
-	if err := srv.gate.EndBridge(ctx); err != nil {
-		srv.logger.Debug("cannot check whether pods still need the former CA", "error", err)
-	}
-}
-
-func (k *caKeeper) follow(srv *instance) error {
-	view := srv.store.View()
-	object := view.Get(join.CAKey)
-	if object == k.followed && k.stage != "" {
-		return nil
-	}
-	record, err := join.ReadCARecord(view)
-	if err != nil {
-		return err
-	}
-	if record.Phase != join.CADone && !k.reported {
-		k.reported = true
-		srv.reportUnfinishedCA()
-	}
-	if object != nil {
-		if err := srv.useCA(record); err != nil {
-			return err
-		}
-	}
-	k.followed, k.stage = object, record.Stage()
-	return nil
-}
-
-// useCA can be repeated after a failure of any step.
-func (srv *instance) useCA(record join.CARecord) error {
-	if err := srv.home.FollowCA(record); err != nil {
-		return err
-	}
-	if err := srv.deriveKeys(); err != nil {
-		return err
-	}
-	srv.api.Aggregator.Reconnect()
-	closed := srv.port.CloseUntrusted()
-	if err := srv.renew(); err != nil {
-		return err
-	}
-	if err := srv.home.WriteKubeconfig(srv.cfg.Advertise, srv.cfg.sharedAddress(), srv.node.Servers()); err != nil {
-		return err
-	}
-	srv.announcedCA.Store(new(record.Stage()))
-	if record.Phase.AwaitsNodes() {
-		srv.serverList.WakeAgents() // or they would learn of the stage with their next heartbeat
-	}
-	srv.logger.Info("this server follows the cluster's CA", "stage", record.Stage(), "closed connections", closed)
-	return nil
-}
-
-// reportUnfinishedCA tells `sheepctl doctor` of a replacement that the operator has left.
-func (srv *instance) reportUnfinishedCA() {
-	srv.watchInput(optional.Config{
-		Check: "ca-rotation", Subject: "the CA", Effect: "the replacement of the CA cannot continue", Remedy: "upgrade this server",
-		Try: func(context.Context) (optional.State, error) {
-			record, err := join.ReadCARecord(srv.store.View())
-			if err != nil || record.Phase == join.CADone {
-				return optional.State{Evidence: "the replacement of the CA is complete"}, err
-			}
-			return optional.State{
-				Warning: "the replacement of the CA that began at " + record.Began.Format(time.RFC3339) + " is not complete",
-				Remedy:  "run `sheepctl cluster rotate-ca` again with its flags, unless that is running",
-			}, nil
-		},
 	})
 }
 

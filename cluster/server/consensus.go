@@ -39,7 +39,7 @@ func (c apiConsensus) ReadIndex(ctx context.Context) error {
 	if err := c.unlessShed(ctx, c.Outdone, c.Node.ReadIndex); err != nil {
 		return err
 	}
-	return c.srv.confirmAdmin(ctx)
+	return confirmAdmin(ctx, c.srv.store.View())
 }
 
 func (c apiConsensus) Forward(ctx context.Context, req *wire.Request) (resp *wire.Response, err error) {

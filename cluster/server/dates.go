@@ -33,7 +33,7 @@ func (srv *instance) dated(next http.Handler) http.Handler {
 		} else {
 			w.Header()["Date"] = nil // or net/http would add this machine's
 		}
-		if stage := srv.announcedCA.Load(); stage != nil {
+		if stage := srv.ca.announced.Load(); stage != nil {
 			w.Header().Set(join.HeaderCAStage, *stage)
 		}
 		if err := srv.outOfDate(r, now); err != nil {

@@ -87,13 +87,8 @@ type instance struct {
 	ready         atomic.Bool   // the first upkeep has succeeded
 	becameReady   chan struct{} // closed when ready is set
 
-	savedGeneration atomic.Pointer[string] // of the administrator's certificate in the data directory
-	rotated         chan struct{}          // wakes upkeep
-
-	ca          caKeeper // belongs to upkeep
-	caState     atomic.Pointer[join.ServerCA]
-	announcedCA atomic.Pointer[string] // the value of join.HeaderCAStage
-	derived     atomic.Pointer[derivedKeys]
+	admin *adminRotation
+	ca    *caKeeper
 
 	asking      context.Context // for questions to other servers; it ends when this server begins to stop
 	askNoMore   context.CancelFunc
@@ -125,6 +120,7 @@ func begin(ctx context.Context, cfg Config) (_ *instance, err error) {
 			err = errors.Join(err, srv.stop())
 		}
 	}()
+	srv.ca = &caKeeper{srv: srv}
 	srv.backupDir = newBackupDir(&cfg)
 	if srv.home, err = join.OpenHome(cfg.DataDir); err != nil {
 		return nil, errors.Join(err, sandboxed("--data-dir", cfg.dir.Name(), true))
@@ -164,6 +160,7 @@ func (srv *instance) openPort(listener net.Listener) error {
 	srv.store = fsm.New(srv.cfg.Store)
 	srv.index = index.New(srv.store)
 	srv.verifier = pki.NewMemberVerifier(srv.home.CA, srv.now)
+	srv.undated = pki.NewVerifier(srv.home.CA, nil)
 	cfg := srv.cfg.Port
 	cfg.Listener, cfg.Source, cfg.Verifier, cfg.Logger, cfg.Registerer = listener, srv.home.Server, srv.verifier, srv.logger, srv.registry
 	cfg.Approved = srv.approved
@@ -246,7 +243,7 @@ func (srv *instance) newControllers() error {
 		Store: srv.store, Index: srv.index, Decoder: srv.decoder, Admission: srv.api.Admission, Propose: srv.propose, Ages: srv.node.Ages, Probes: srv.node, Usage: srv.api.Usage, Servers: srv.node.Addresses, Now: srv.node.Now, IssueUser: srv.issueUser,
 		StartDelay: controllersDelay, TimeoutScale: srv.node.TimeoutScale, Agents: srv.api.Streams(), Proxies: srv.monitor,
 		Started:    func(term uint64) { srv.faults.Record(wire.EventControllers, term) },
-		Aggregator: srv.api.Aggregator, FrontProxyCA: func() string { return srv.derived.Load().frontProxyCA },
+		Aggregator: srv.api.Aggregator, FrontProxyCA: func() string { return srv.ca.derived.Load().frontProxyCA },
 		FillTokenSecret: srv.tokens.FillSecret,
 		RootCA:          func() string { return string(srv.home.CA.PodBundlePEM()) },
 		ClientCA:        func() string { return string(srv.home.CA.BundlePEM()) },

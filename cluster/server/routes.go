@@ -26,7 +26,7 @@ func (srv *instance) ownRoutes() routes.Mux {
 	srv.backupService.Register(mux)
 	mux.Handle("GET "+wire.PathServers, srv.serveServers)
 	mux.Handle("GET "+wire.PathDiagnosis, rpc.NoBody(srv.serveDiagnosis))
-	mux.Handle("GET "+join.PathRotateAdmin, rpc.NoBody(srv.serveRotation))
+	mux.Handle("GET "+join.PathRotateAdmin, rpc.NoBody(srv.admin.serve))
 	mux.Handle("GET "+repair.Path, rpc.Plain(srv.repairSource().ServeHTTP))
 	mux.Wrapped(srv.chargeExport).Handle("GET "+backup.Path, srv.serveExport)
 	return mux

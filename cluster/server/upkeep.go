@@ -70,7 +70,7 @@ func (srv *instance) upkeep() {
 		select {
 		case <-task.NextTick(wait):
 		case <-changed:
-		case <-srv.rotated:
+		case <-srv.admin.rotated:
 		case <-ctx.Done():
 		}
 	}
@@ -189,7 +189,7 @@ func (srv *instance) renew() error {
 func (srv *instance) upkeepOnce(ctx context.Context, begun time.Time) error {
 	knowsTime, notReady := srv.node.KnowsTime(), srv.node.Ready()
 	if knowsTime || time.Since(begun) > timeWait {
-		if err := srv.followRotation(); err != nil {
+		if err := srv.admin.follow(srv.now()); err != nil {
 			return err
 		}
 		if err := srv.renew(); err != nil {
@@ -205,7 +205,7 @@ func (srv *instance) upkeepOnce(ctx context.Context, begun time.Time) error {
 	if !knowsTime {
 		return errNoTime
 	}
-	srv.ca.run(ctx, srv)
+	srv.ca.run(ctx)
 	if !srv.ready.Load() {
 		if err := srv.beginBackupSchedule(ctx); err != nil {
 			return err
