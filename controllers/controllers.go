@@ -92,7 +92,7 @@ func newLoops(t leaderTerm) []*Loop {
 		r := runner.New(env, c)
 		loops = append(loops, &Loop{
 			name: c.Name, period: c.Period, reconcile: r.Reconcile,
-			store: t.Store, isKick: r.IsKick, external: c.Poll, beside: c.Background, kick: r.Reviews.Wake,
+			store: t.Store, changes: r, external: c.Poll, beside: c.Background, kick: r.Reviews.Wake,
 			stopTimeout: t.Config.StopTimeout, fatal: t.Fatal, metrics: t.metrics, runner: t.runner, logger: t.Logger,
 			log: reconcileLog{showWork: t.Config.LogReconciles},
 		})

@@ -13,6 +13,9 @@ import (
 // pollInterval is how often an input from outside the store is checked.
 const pollInterval = 250 * time.Millisecond
 
+// maxSkipped is how many changes of other resources a loop sleeps through. Otherwise each write would wake all loops.
+const maxSkipped = 64
+
 // kickSources returns the functions that send kicks. Their starting points are read here, before the first
 // reconcile reads the state, so that no change is missed between the two.
 func (l *Loop) kickSources(kick chan<- struct{}) []func(context.Context) {
@@ -64,8 +67,9 @@ func (l *Loop) poll(ctx context.Context, seen string, kick chan<- struct{}) {
 
 // follow sends a kick for watched events, and returns the error that ended it.
 func (l *Loop) follow(ctx context.Context, cursor *fsm.Cursor, kick chan<- struct{}) error {
+	isUrgent := func(resource string) bool { return l.changes.MayKick(resource) || resource == fsm.StepsKey.Resource }
 	for {
-		if err := cursor.Wait(ctx); err != nil {
+		if err := cursor.WaitFor(ctx, isUrgent, maxSkipped); err != nil {
 			return err
 		}
 		events, err := cursor.Next(256)
@@ -73,7 +77,7 @@ func (l *Loop) follow(ctx context.Context, cursor *fsm.Cursor, kick chan<- struc
 			return err
 		}
 		for i := range events {
-			if l.isKick(events[i]) || events[i].Object.Key == fsm.StepsKey { // a step of the cluster time moves deadlines
+			if l.changes.IsKick(events[i]) || events[i].Object.Key == fsm.StepsKey { // a step of the cluster time moves deadlines
 				loop.Wake(kick)
 				break
 			}

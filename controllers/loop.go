@@ -23,9 +23,9 @@ type Loop struct {
 	name      string
 	period    time.Duration
 	reconcile func(context.Context) (runner.Result, error)
-	// isKick selects the changes in the store that start a reconcile. store may be nil.
-	store  *fsm.Store
-	isKick func(fsm.Event) bool
+	// changes selects the changes in the store that start a reconcile. store may be nil.
+	store   *fsm.Store
+	changes *runner.Runner
 	// kick, if set, takes kicks from other goroutines too.
 	kick chan struct{}
 	// external, if set, describes an input that is not in the store. A change of it is a kick.

@@ -61,7 +61,7 @@ func TestLoopStretchesWhenIdleAndSnapsBack(t *testing.T) {
 			at = append(at, time.Since(start))
 			return runner.Result{}, nil
 		})
-		l.store, l.isKick = c.Store, runner.New(c.Env(), plan.Controller{Kinds: []string{res.Pods}}).IsKick
+		l.store, l.changes = c.Store, runner.New(c.Env(), plan.Controller{Kinds: []string{res.Pods}})
 		stop := startLoop(l)
 		time.Sleep(12 * time.Second) // at 0, 1, 3, 7 and 11 s
 		synctest.Wait()
@@ -211,7 +211,7 @@ func TestLoopFollowsOverAnInstalledSnapshot(t *testing.T) {
 		var runs atomic.Int32
 		l := testLoop(t, func(context.Context) (runner.Result, error) { runs.Add(1); return runner.Result{}, nil })
 		l.period = time.Hour
-		l.store, l.isKick = c.Store, runner.New(c.Env(), plan.Controller{Kinds: []string{res.Pods}}).IsKick
+		l.store, l.changes = c.Store, runner.New(c.Env(), plan.Controller{Kinds: []string{res.Pods}})
 		stop := startLoop(l)
 		synctest.Wait()
 		if err := c.Store.Restore(plantest.SnapshotOf(t, c.Store)); err != nil {

@@ -125,24 +125,80 @@ func (s *Store) callLocked(resource string, before uint64) {
 	}
 }
 
+// sleeper is a cursor in WaitFor. The store's lock guards the list of them.
+type sleeper struct {
+	isUrgent func(resource string) bool
+	until    uint64        // the revision that wakes it in any case
+	woken    chan struct{} // closed when it leaves the list
+}
+
 // Wait returns nil when Next has events or an error to return, or the
 // context's error, or Store.Err after the store has halted.
-func (c *Cursor) Wait(ctx context.Context) error {
+func (c *Cursor) Wait(ctx context.Context) error { return c.WaitFor(ctx, nil, 1) }
+
+// WaitFor is Wait, but a cursor that has caught up sleeps until an urgent resource has changed, or maxUnread events
+// have collected. Unlike after Ready, Next then returns all events. isUrgent runs while entries are applied, so it
+// must be fast, and must not call the store. It may be nil if maxUnread is 1.
+func (c *Cursor) WaitFor(ctx context.Context, isUrgent func(resource string) bool, maxUnread uint64) error {
+	s := c.store
 	for {
-		c.store.mu.RLock()
-		ready := c.generation != c.store.generation || c.position < c.store.ring.last()
-		changed, err := c.store.changed, c.store.errLocked()
-		c.store.mu.RUnlock()
-		if ready {
-			return nil
-		}
-		if err != nil {
+		me, err := c.beginSleep(isUrgent, maxUnread)
+		if me == nil {
 			return err
 		}
 		select {
-		case <-changed:
+		case <-me.woken:
 		case <-ctx.Done():
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			s.wakeSleepersLocked(func(other *sleeper) bool { return other == me })
 			return ctx.Err()
 		}
 	}
+}
+
+// beginSleep adds a sleeper to the store. If there is nothing to wait for, it returns nil and the result of WaitFor.
+func (c *Cursor) beginSleep(isUrgent func(resource string) bool, maxUnread uint64) (*sleeper, error) {
+	s := c.store
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if c.generation != s.generation || c.position < s.ring.last() {
+		return nil, nil
+	}
+	if err := s.errLocked(); err != nil {
+		return nil, err
+	}
+	me := &sleeper{isUrgent: isUrgent, until: c.position + maxUnread, woken: make(chan struct{})}
+	s.sleepers = append(s.sleepers, me)
+	return me, nil
+}
+
+// wakesFor reports whether the events of an entry end the wait.
+func (w *sleeper) wakesFor(events []Event) bool {
+	if len(events) > 0 && events[len(events)-1].Revision >= w.until {
+		return true
+	}
+	previous := ""
+	for i := range events {
+		resource := events[i].Object.Key.Resource
+		if resource != previous && w.isUrgent(resource) {
+			return true
+		}
+		previous = resource
+	}
+	return false
+}
+
+// wakeSleepersLocked ends the wait of the selected sleepers.
+func (s *Store) wakeSleepersLocked(selected func(*sleeper) bool) {
+	kept := s.sleepers[:0]
+	for _, w := range s.sleepers {
+		if selected(w) {
+			close(w.woken)
+		} else {
+			kept = append(kept, w)
+		}
+	}
+	clear(s.sleepers[len(kept):])
+	s.sleepers = kept
 }

@@ -1,9 +1,11 @@
 package fsm
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"testing"
+	"testing/synctest"
 )
 
 // TestCursorSleepsThroughOtherResources: it is woken by changes of its resource
@@ -84,6 +86,60 @@ func TestCursorSleepsThroughOtherResources(t *testing.T) {
 	expect()
 	if !woken(cursor.Ready("pods")) {
 		t.Fatal("it waits for a store that has halted")
+	}
+}
+
+func TestWaitForSleepsThroughWhatIsNotUrgent(t *testing.T) {
+	const maxUnread = 4
+	change := func(m *machine, resources ...string) {
+		var ops []Op
+		for i, resource := range resources {
+			ops = append(ops, create(Key{Resource: resource, Name: fmt.Sprint(m.store.View().Revision(), "-", i)}, "u", "x"))
+		}
+		m.must(Command{Ops: ops})
+	}
+	for name, c := range map[string]struct {
+		wake   func(*machine, context.CancelFunc)
+		err    error
+		events int
+	}{
+		"an urgent event":       {func(m *machine, _ context.CancelFunc) { change(m, "nodes", "pods") }, nil, 3},
+		"enough other events":   {func(m *machine, _ context.CancelFunc) { change(m, "nodes", "nodes", "leases") }, nil, maxUnread},
+		"the end of the caller": {func(_ *machine, cancel context.CancelFunc) { cancel() }, context.Canceled, 1},
+		"the end of the store":  {func(m *machine, _ context.CancelFunc) { m.store.Halt(errors.New("for the test")) }, nil, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				m := newMachine(t, DefaultConfig())
+				cursor, err := m.store.Cursor(0)
+				if err != nil {
+					t.Fatal(err)
+				}
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
+				result := make(chan error, 1)
+				go func() {
+					result <- cursor.WaitFor(ctx, func(resource string) bool { return resource == "pods" }, maxUnread)
+				}()
+				synctest.Wait()
+				change(m, "nodes")
+				synctest.Wait()
+				if len(result) > 0 {
+					t.Fatal("another resource woke it")
+				}
+
+				c.wake(m, cancel)
+				if err := <-result; !errors.Is(err, c.err) {
+					t.Errorf("got %v, want %v", err, c.err)
+				}
+				if events, err := cursor.Next(10); err != nil || len(events) != c.events {
+					t.Errorf("got %d events and %v, want %d", len(events), err, c.events)
+				}
+				if n := len(m.store.sleepers); n != 0 {
+					t.Errorf("the store still has %d sleepers", n)
+				}
+			})
+		})
 	}
 }
 

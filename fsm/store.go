@@ -72,8 +72,9 @@ type Store struct {
 	generation uint64
 	changed    chan struct{}    // closed and replaced when a view is published
 	turns      map[string]*turn // by resource
-	err        error            // why it has halted
-	distrust   error            // why nobody must read it
+	sleepers   []*sleeper
+	err        error // why it has halted
+	distrust   error // why nobody must read it
 	digests    digests
 
 	feeds      map[Topic]*feed
@@ -124,6 +125,7 @@ func (s *Store) wakeLocked() {
 // an error.
 func (s *Store) wakeAllLocked() {
 	s.wakeLocked()
+	s.wakeSleepersLocked(func(*sleeper) bool { return true })
 	for _, f := range s.feeds {
 		f.signal()
 	}
@@ -275,6 +277,7 @@ func (s *Store) publish(l *raft.Log, events []Event) {
 	}
 	s.view.Store(v)
 	s.wakeLocked()
+	s.wakeSleepersLocked(func(w *sleeper) bool { return w.wakesFor(events) })
 }
 
 // Snapshot takes the current state; Raft calls it between entries. The work is

@@ -71,13 +71,20 @@ func New(env *Env, c plan.Controller) *Runner {
 func (r *Runner) needsReconcile(e fsm.Event) bool {
 	kind := e.Object.Key.Resource
 	watchedChange := r.Watches(kind) && (r.Kicks == nil || r.Kicks(e))
-	if watchedChange {
-		return true
-	}
-	mayAdmitRetry := r.RetryOnAdmissionChange && slices.Contains(admissionKinds, kind)
-	changesAdmission := !r.SkipAdmission && configuresAdmission(kind)
 	tooManyUnread := r.Affects != nil && e.Revision-r.lastKick >= maxUnread
-	return mayAdmitRetry || changesAdmission || tooManyUnread
+	return watchedChange || r.followsAdmission(kind) || tooManyUnread
+}
+
+// followsAdmission reports whether a change of the resource may let admission accept what it has refused.
+func (r *Runner) followsAdmission(resource string) bool {
+	mayAdmitRetry := r.RetryOnAdmissionChange && slices.Contains(admissionKinds, resource)
+	changesAdmission := !r.SkipAdmission && configuresAdmission(resource)
+	return mayAdmitRetry || changesAdmission
+}
+
+// MayKick reports whether a change of the resource can be a kick that must not wait. It is safe for concurrent use.
+func (r *Runner) MayKick(resource string) bool {
+	return r.Watches(resource) || r.followsAdmission(resource)
 }
 
 // IsKick reports whether a change should start a reconcile.
