@@ -206,6 +206,7 @@ type http2ConnKey struct{}
 
 // serveDecrypted passes a request of an inner server to the outer server's handler.
 func serveDecrypted(w http.ResponseWriter, r *http.Request) {
+	growStack()
 	c := r.Context().Value(http2ConnKey{}).(*http2Conn)
 	r.TLS = &c.state
 	c.handler.ServeHTTP(w, r)
