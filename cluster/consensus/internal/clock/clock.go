@@ -19,6 +19,7 @@ type Clock struct {
 	mu      sync.Mutex
 	base    time.Time     // cluster time
 	at      time.Time     // when it was that; only its monotonic reading counts
+	view    *fsm.View     // in which record was looked up
 	record  *fsm.Object   // of the steps that base includes
 	offset  time.Duration // their sum
 	pending time.Duration // a step that this leader has proposed, until it is applied
@@ -46,10 +47,8 @@ func (c *Clock) Read() (time.Time, time.Duration) {
 func (c *Clock) readLocked() time.Time {
 	view, at := c.store.View(), time.Now()
 	c.base, c.at = c.base.Add(at.Sub(c.at)), at
-	if record := view.Get(fsm.StepsKey); record != c.record {
-		offset := view.Steps().Offset
-		c.base = c.base.Add(offset - c.offset)
-		c.record, c.offset, c.pending = record, offset, 0
+	if view != c.view { // one request reads the clock many times
+		c.followStepsLocked(view)
 	}
 	committed := view.Time()
 	if !committed.After(c.base) {
@@ -59,6 +58,16 @@ func (c *Clock) readLocked() time.Time {
 		c.base = committed
 	}
 	return committed
+}
+
+// followStepsLocked adds the steps that are new in a view.
+func (c *Clock) followStepsLocked(view *fsm.View) {
+	c.view = view
+	if record := view.Get(fsm.StepsKey); record != c.record {
+		offset := view.Steps().Offset
+		c.base = c.base.Add(offset - c.offset)
+		c.record, c.offset, c.pending = record, offset, 0
+	}
 }
 
 // Mark is a reading of the clock that other clocks are compared with. It runs on by itself,
