@@ -23,13 +23,13 @@ import (
 //gate:norace
 func TestWriteAllocations(t *testing.T) {
 	t.Run("ConfigMap create in JSON", func(t *testing.T) {
-		requireAllocations(t, newFixture(t), 132, func(name string) *wire.Request {
+		requireAllocations(t, newFixture(t), 122, func(name string) *wire.Request {
 			body := fmt.Appendf(nil, `{"metadata":{"name":%q},"data":{"v":%[1]q}}`, name)
 			return adminWrite("POST", configMaps, codec.TypeJSON, codec.TypeJSON, body)
 		})
 	})
 	t.Run("ConfigMap create in protobuf", func(t *testing.T) {
-		requireAllocations(t, newFixture(t), 105, func(name string) *wire.Request {
+		requireAllocations(t, newFixture(t), 96, func(name string) *wire.Request {
 			obj := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{"app": name}}}
 			body, err := codec.EncodeProtobuf(corev1.SchemeGroupVersion.WithKind("ConfigMap"), obj)
 			if err != nil {
@@ -40,7 +40,7 @@ func TestWriteAllocations(t *testing.T) {
 	})
 	t.Run("pod status patch", func(t *testing.T) {
 		f := newFixture(t)
-		requireAllocations(t, f, 324, func(name string) *wire.Request {
+		requireAllocations(t, f, 288, func(name string) *wire.Request {
 			f.put(&corev1.Pod{
 				ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name, Labels: map[string]string{"app": "web"}},
 				Spec:       corev1.PodSpec{NodeName: "n", Containers: []corev1.Container{{Name: "c", Image: "web:1"}}},

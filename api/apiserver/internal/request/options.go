@@ -70,14 +70,21 @@ type WriteOptions struct {
 	Manager string
 }
 
+// The paths of the options, which validation only reads.
+var (
+	dryRunPath     = field.NewPath("dryRun")
+	validationPath = field.NewPath("fieldValidation")
+	managerPath    = field.NewPath("fieldManager")
+)
+
 // ParseWriteOptions reads the options of a POST, PUT or PATCH. The options
 // that a DELETE or an Eviction carries in its body are read there.
 func ParseWriteOptions(query url.Values, userAgent string) (WriteOptions, error) {
 	o := WriteOptions{Validation: query.Get("fieldValidation"), Manager: query.Get("fieldManager")}
 	var errs field.ErrorList
-	errs = append(errs, metav1validation.ValidateDryRun(field.NewPath("dryRun"), query["dryRun"])...)
-	errs = append(errs, metav1validation.ValidateFieldValidation(field.NewPath("fieldValidation"), o.Validation)...)
-	errs = append(errs, metav1validation.ValidateFieldManager(o.Manager, field.NewPath("fieldManager"))...)
+	errs = append(errs, metav1validation.ValidateDryRun(dryRunPath, query["dryRun"])...)
+	errs = append(errs, metav1validation.ValidateFieldValidation(validationPath, o.Validation)...)
+	errs = append(errs, metav1validation.ValidateFieldManager(o.Manager, managerPath)...)
 	if len(errs) > 0 {
 		return o, apierrors.NewInvalid(metav1.SchemeGroupVersion.WithKind("WriteOptions").GroupKind(), "", errs)
 	}

@@ -9,7 +9,11 @@ import (
 
 // IsPretty reports whether a query asks for indented JSON. Parse completes the query with WantsPretty.
 func IsPretty(query url.Values) bool {
-	pretty, _ := strconv.ParseBool(query.Get("pretty")) // any other value is false, as in Kubernetes
+	text := query.Get("pretty")
+	if text == "" { // ParseBool would allocate an error
+		return false
+	}
+	pretty, _ := strconv.ParseBool(text) // any other value is false, as in Kubernetes
 	return pretty
 }
 

@@ -143,8 +143,10 @@ func (w *write) decodeBytes() int {
 	if w.info.Verb != "patch" && !w.mayTrack() {
 		return size
 	}
-	if live := w.h.cfg.Store.View().Get(w.key()); live != nil {
-		size += len(live.Data)
+	if w.info.Name != "" {
+		if live := w.h.cfg.Store.View().Get(w.key()); live != nil {
+			size += len(live.Data)
+		}
 	}
 	return 4 * size
 }

@@ -40,8 +40,10 @@ func (w *write) track(obj, old runtime.Object) error {
 			return nil
 		}
 	}
-	if err := managedfields.ValidateManagedFields(sent); err != nil {
-		return apierrors.NewBadRequest("metadata.managedFields cannot be read: " + err.Error())
+	if len(sent) > 0 {
+		if err := managedfields.ValidateManagedFields(sent); err != nil {
+			return apierrors.NewBadRequest("metadata.managedFields cannot be read: " + err.Error())
+		}
 	}
 	w.beginsTracking = fieldmanager.Untracked(before) && fieldmanager.Untracked(m)
 	if err := fieldmanager.CheckSize(old, obj); err != nil {

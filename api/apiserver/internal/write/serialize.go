@@ -93,7 +93,8 @@ func (w *write) limitHold() (done func()) {
 	}
 	start := time.Now()
 	var timer *time.Timer
-	if own, queue := w.objectLock, w.counterLock; own != nil || queue != nil {
+	if w.objectLock != nil || w.counterLock != nil {
+		own, queue := w.objectLock, w.counterLock
 		timer = time.AfterFunc(limit, func() { queue.release(); own.release() })
 	}
 	return func() {
