@@ -58,6 +58,9 @@ func (d *distantBucket) measure(b *testing.B, name string, work func()) {
 
 // BenchmarkSmallFiles compares the commands for a volume of small files with plain restic, which keeps its
 // cache between backups. Retention is full, and the kept backups differ. Run it with -benchtime 1x.
+//
+// Each of Shepherd's backups includes a check of the repository, and a backup of the cluster's state and its images.
+// "state" is the cluster's state alone. "setup" sets and tests the target, so like `restic init` it is timed apart.
 func BenchmarkSmallFiles(b *testing.B) {
 	for _, files := range []int{10_000, 100_000} {
 		b.Run(fmt.Sprint(files), func(b *testing.B) { benchmarkSmallFiles(b, files) })
@@ -109,10 +112,13 @@ func benchmarkSmallFiles(b *testing.B, files int) {
 	}
 	restic("init")
 	bucket.measure(b, "first-restic", func() { restic("backup", dir) })
-	bucket.measure(b, "first", func() {
-		p.run(b, "backup", "schedule", "--volumes", "--keep", keep, "--to", "s3://backups/prod",
+	bucket.measure(b, "first-restic-check", func() { restic("check") })
+	bucket.measure(b, "setup", func() {
+		p.run(b, "backup", "schedule", "--volumes=false", "--keep", keep, "--to", "s3://backups/prod",
 			"--s3-endpoint", front.URL, "--s3-credentials-file", store.CredentialsFile, "--passphrase-file", pass)
 	})
+	bucket.measure(b, "state", func() { p.run(b, "backup", "now") })
+	bucket.measure(b, "first", func() { p.run(b, "backup", "schedule", "--volumes") })
 	for i := range *costKeep - 1 {
 		write(i * filesPerDirectory)
 		restic("backup", dir)
