@@ -59,7 +59,7 @@ func TestExactlyTheSecretsInUseAreWatchedAndServed(t *testing.T) {
 		use("r0", "s0")
 		keep(w.mark(wire.IngressOnly))
 
-		for round := range 40 {
+		for round := range 200 {
 			for range random.IntN(12) {
 				switch random.IntN(10) {
 				case 0, 1, 2:
