@@ -70,18 +70,23 @@ func (w *Watcher) Run(ctx context.Context) {
 	w.RunReflector(ctx, "node watch", w.reflector(w.cfg.Client.Nodes()))
 }
 
-// RunReflector runs any of the agent's reflectors until ctx ends. A watch that ended cleanly is
-// reopened soon. A broken one waits longer, with a jitter that grows with the number of nodes,
-// because all agents of a dead server lose their watches at once.
+// RunReflector runs any of the agent's reflectors until ctx ends.
 func (w *Watcher) RunReflector(ctx context.Context, name string, r *listwatch.Reflector) {
 	defer w.trackWatches(r)()
-	loop.Retry(ctx, w.cfg.Logger, name, relistLimit, func(ctx context.Context) error {
+	KeepWatching(ctx, w.cfg.Logger, name, w.Count, r.Run)
+}
+
+// KeepWatching repeats a reflector's run until ctx ends. A watch that ended cleanly is
+// reopened soon. A broken one waits longer, with a jitter that grows with the number of nodes,
+// because all agents of a dead server lose their watches at once.
+func KeepWatching(ctx context.Context, logger hclog.Logger, name string, nodes func() int, run func(context.Context) error) {
+	loop.Retry(ctx, logger, name, relistLimit, func(ctx context.Context) error {
 		for {
-			if err := r.Run(ctx); !errors.Is(err, listwatch.ErrEnded) {
-				loop.Sleep(ctx, upstream.Spread(w.Count()))
+			if err := run(ctx); !errors.Is(err, listwatch.ErrEnded) {
+				loop.Sleep(ctx, upstream.Spread(nodes()))
 				return err
 			}
-			loop.Sleep(ctx, upstream.Rewatch(w.Count()))
+			loop.Sleep(ctx, upstream.Rewatch(nodes()))
 		}
 	})
 }

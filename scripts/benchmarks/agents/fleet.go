@@ -2,17 +2,21 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"math/rand/v2"
 	"net/http"
-	"net/url"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/shepherd-project/shepherd/agent/upstream"
-	"github.com/shepherd-project/shepherd/api/base/backoff"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/watch"
+
+	"github.com/shepherd-project/shepherd/agent/host/loop"
+	"github.com/shepherd-project/shepherd/agent/simnode"
+	"github.com/shepherd-project/shepherd/agent/upstream/apiclient"
+	"github.com/shepherd-project/shepherd/agent/upstream/listwatch"
 	"github.com/shepherd-project/shepherd/scripts/benchmarks/internal/harness"
 )
 
@@ -40,8 +44,9 @@ type fleet struct {
 // simAgent runs an agent's loops on a simulated node.
 type simAgent struct {
 	*harness.Node
-	fleet *fleet
-	look  chan struct{} // its Node may have been declared dead
+	fleet  *fleet
+	client *apiclient.Client // counts its requests in fleet.others
+	look   chan struct{}     // its Node may have been declared dead
 
 	known, registered atomic.Bool // it was heard; it has a Node that is ready
 }
@@ -57,7 +62,14 @@ func newFleet(b *bench) (*fleet, error) {
 		if err != nil {
 			return nil, err
 		}
-		f.agents = append(f.agents, &simAgent{Node: node, fleet: f, look: make(chan struct{}, 1)})
+		client, err := apiclient.New(roundTripper(func(req *http.Request) (*http.Response, error) {
+			f.others.Add(1)
+			return node.API.RoundTrip(req)
+		}))
+		if err != nil {
+			return nil, err
+		}
+		f.agents = append(f.agents, &simAgent{Node: node, fleet: f, client: client, look: make(chan struct{}, 1)})
 	}
 	return f, nil
 }
@@ -104,93 +116,59 @@ func (f *fleet) heard() (n int) {
 	return n
 }
 
-// beat is agent.heartbeat's loop.
+// beat runs the agent's loop of heartbeats.
 func (a *simAgent) beat(ctx context.Context) {
-	again := retry{base: 500 * time.Millisecond, limit: a.fleet.every}
-	for sent := 1; ctx.Err() == nil; sent++ {
-		wait := a.fleet.every
-		if err := a.heartbeat(ctx); err != nil {
+	var sent int
+	var begun time.Time
+	counted := roundTripper(func(req *http.Request) (*http.Response, error) {
+		sent++
+		begun = time.Now()
+		a.fleet.beats.Add(1)
+		resp, err := a.Heartbeats.RoundTrip(req)
+		if err != nil || resp.StatusCode != http.StatusOK {
 			a.fleet.failed.Add(1)
-			wait = again.next()
-			select {
-			case a.look <- struct{}{}:
-			default:
-			}
-		} else {
-			again.n = 0
-			a.known.Store(true)
+			loop.Kick(a.look)
 		}
+		return resp, err
+	})
+	simnode.SendHeartbeats(ctx, counted, a.Name, a.fleet.every, func() {
+		a.known.Store(true)
+		a.fleet.noteHeartbeat(time.Since(begun))
 		if a.fleet.reconnect.Load() && sent%3 == 0 {
 			a.Heartbeats.CloseIdleConnections()
 		}
-		harness.Sleep(ctx, wait)
+	})
+}
+
+func (f *fleet) noteHeartbeat(took time.Duration) {
+	for {
+		old := f.worst.Load()
+		if int64(took) <= old || f.worst.CompareAndSwap(old, int64(took)) {
+			return
+		}
 	}
 }
 
-func (a *simAgent) heartbeat(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, 2*a.fleet.every)
-	defer cancel()
-	begun := time.Now()
-	a.fleet.beats.Add(1)
-	if err := a.Heartbeat(ctx); err != nil {
-		return err
-	}
-	took := int64(time.Since(begun))
-	for old := a.fleet.worst.Load(); took > old && !a.fleet.worst.CompareAndSwap(old, took); old = a.fleet.worst.Load() {
-	}
-	return nil
-}
-
-// follow is agent.follower's loop, under its persist.
+// follow lists and watches the node's pods as the agent does, and ignores them.
 func (a *simAgent) follow(ctx context.Context) {
-	const limit = 5 * time.Second
-	again := retry{base: 200 * time.Millisecond, limit: limit}
-	for ctx.Err() == nil {
-		begun := time.Now()
-		if err := a.listAndWatch(ctx); err != nil && ctx.Err() == nil {
-			a.fleet.failed.Add(1)
-			harness.Sleep(ctx, upstream.Spread(len(a.fleet.agents)))
-		}
-		if time.Since(begun) > limit {
-			again.n = 0
-		}
-		harness.Sleep(ctx, again.next())
+	pods := a.client.Pods(metav1.NamespaceAll)
+	selector := "spec.nodeName=" + a.Name
+	reflector := &listwatch.Reflector{
+		List: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
+			o.FieldSelector = selector
+			return pods.List(ctx, o)
+		},
+		Watch: func(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
+			o.FieldSelector = selector
+			return pods.Watch(ctx, o)
+		},
+		Replace:    func(string, []runtime.Object) error { return nil },
+		Apply:      func(watch.EventType, runtime.Object) error { return nil },
+		AlwaysList: true,
 	}
+	harness.Follow(ctx, reflector, func() int { return len(a.fleet.agents) }, func(error) { a.fleet.failed.Add(1) })
 }
 
-// listAndWatch ends when the watch does, which is an error.
-func (a *simAgent) listAndWatch(ctx context.Context) error {
-	query := url.Values{"fieldSelector": {"spec.nodeName=" + a.Name}}
-	bound, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
-	a.fleet.others.Add(1)
-	data, err := a.Call(bound, http.MethodGet, "/api/v1/pods?"+query.Encode(), nil)
-	if err != nil {
-		return err
-	}
-	var list struct {
-		Metadata struct{ ResourceVersion string }
-	}
-	if err := json.Unmarshal(data, &list); err != nil {
-		return err
-	}
-	query.Set("watch", "true")
-	query.Set("allowWatchBookmarks", "true")
-	query.Set("resourceVersion", list.Metadata.ResourceVersion)
-	query.Set("timeoutSeconds", fmt.Sprint(300+rand.N(300)))
-	a.fleet.others.Add(1)
-	_, err = a.Call(ctx, http.MethodGet, "/api/v1/pods?"+query.Encode(), nil)
-	return err
-}
+type roundTripper func(*http.Request) (*http.Response, error)
 
-// retry is the agents' own back-off.
-type retry struct {
-	base, limit time.Duration
-	n           int
-}
-
-func (r *retry) next() time.Duration {
-	d := backoff.Exponential{Base: r.base, Limit: r.limit}.Delay(r.n)
-	r.n++
-	return backoff.Jitter(d, rand.N)
-}
+func (f roundTripper) RoundTrip(req *http.Request) (*http.Response, error) { return f(req) }

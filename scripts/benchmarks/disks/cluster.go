@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/scripts/benchmarks/internal/harness"
+	"github.com/shepherd-project/shepherd/scripts/daemons"
 	"github.com/shepherd-project/shepherd/scripts/internal/delay"
 	"github.com/shepherd-project/shepherd/scripts/machines"
-	"github.com/shepherd-project/shepherd/scripts/daemons"
 )
 
 // setup is what a measurement needs of a cluster's site.

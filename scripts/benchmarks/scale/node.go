@@ -138,18 +138,8 @@ func (n *node) every(period time.Duration, do func(context.Context) error) {
 	})
 }
 
-// follow pauses after a broken watch as the agent does.
 func (n *node) follow(r *listwatch.Reflector) {
-	n.wg.Go(func() {
-		for n.ctx.Err() == nil {
-			if err := r.Run(n.ctx); !errors.Is(err, listwatch.ErrEnded) {
-				n.noteFailure(err)
-				harness.Sleep(n.ctx, 150*time.Millisecond+upstream.Spread(int(n.nodes.Load())))
-			} else {
-				harness.Sleep(n.ctx, upstream.Rewatch(int(n.nodes.Load())))
-			}
-		}
-	})
+	n.wg.Go(func() { harness.Follow(n.ctx, r, func() int { return int(n.nodes.Load()) }, n.noteFailure) })
 }
 
 func (n *node) replace(_ string, items []runtime.Object) (err error) {

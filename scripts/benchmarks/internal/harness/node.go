@@ -1,20 +1,22 @@
 package harness
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"path/filepath"
 	"slices"
 	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
+
 	"github.com/shepherd-project/shepherd/agent/upstream"
+	"github.com/shepherd-project/shepherd/agent/upstream/apiclient"
+	"github.com/shepherd-project/shepherd/agent/upstream/listwatch"
+	"github.com/shepherd-project/shepherd/agent/upstream/nodewatch"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 )
@@ -85,16 +87,9 @@ func (f *Fleet) NewNode(name string) (*Node, error) {
 // Heartbeat sends the next heartbeat, and checks its acknowledgement. Calls must not overlap.
 func (n *Node) Heartbeat(ctx context.Context) error {
 	n.sequence++
-	body, err := json.Marshal(wire.Heartbeat{Sequence: n.sequence, BootID: n.Name})
-	if err != nil {
-		return err
-	}
-	data, err := roundTrip(upstream.WithRetry(ctx), n.Heartbeats, http.MethodPost, wire.PathHeartbeat, body)
-	if err != nil {
-		return err
-	}
+	beat := wire.Heartbeat{Sequence: n.sequence, BootID: n.Name}
 	var ack wire.HeartbeatAck
-	if err := json.Unmarshal(data, &ack); err != nil {
+	if err := apiclient.Call(upstream.WithRetry(ctx), n.Heartbeats, http.MethodPost, wire.PathHeartbeat, beat, &ack); err != nil {
 		return err
 	}
 	if ack.Sequence != n.sequence {
@@ -103,39 +98,14 @@ func (n *Node) Heartbeat(ctx context.Context) error {
 	return nil
 }
 
-// Call sends an API request in JSON, and reads the whole response. For a watch it returns when that ends.
-func (n *Node) Call(ctx context.Context, method, path string, body []byte) ([]byte, error) {
-	return roundTrip(ctx, n.API, method, path, body)
-}
-
-func roundTrip(ctx context.Context, t http.RoundTripper, method, path string, body []byte) ([]byte, error) {
-	req, err := http.NewRequestWithContext(ctx, method, "https://"+upstream.Host+path, bytes.NewReader(body))
-	if err != nil {
-		return nil, err
-	}
-	req.Header.Set("Content-Type", "application/json")
-	resp, err := t.RoundTrip(req)
-	if err != nil {
-		return nil, err
-	}
-	defer resp.Body.Close()
-	data, err := io.ReadAll(resp.Body)
-	if err == nil && resp.StatusCode != http.StatusOK && resp.StatusCode != http.StatusCreated {
-		err = &statusError{path, resp.StatusCode, data}
-	}
-	return data, err
-}
-
-type statusError struct {
-	path string
-	code int
-	body []byte
-}
-
-func (e *statusError) Error() string { return fmt.Sprintf("%s: status %d: %s", e.path, e.code, e.body) }
-
-// HasStatus reports whether a node's request failed with this HTTP status code.
-func HasStatus(err error, code int) bool {
-	var e *statusError
-	return errors.As(err, &e) && e.code == code
+// Follow runs a reflector in the agent's loop until ctx ends. nodes returns the cluster's size, and failed gets
+// the error of each list that fails or watch that breaks.
+func Follow(ctx context.Context, r *listwatch.Reflector, nodes func() int, failed func(error)) {
+	nodewatch.KeepWatching(ctx, hclog.NewNullLogger(), "watch", nodes, func(ctx context.Context) error {
+		err := r.Run(ctx)
+		if !errors.Is(err, listwatch.ErrEnded) && ctx.Err() == nil {
+			failed(err)
+		}
+		return err
+	})
 }
