@@ -6,8 +6,8 @@ import (
 )
 
 // A third of all agents loses its server when one of three dies, and each of
-// them lists and watches anew. Few agents may do that at once; many must not
-// make several times the requests of quiet times in the same second.
+// them lists and watches anew. Few agents may do that at once, but many
+// would delay the election.
 const (
 	spreadEach  = 20 * time.Millisecond // for each node of the cluster
 	spreadLimit = 8 * time.Second       // enough for any number: quiet times' rate grows with it

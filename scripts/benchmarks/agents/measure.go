@@ -15,11 +15,8 @@ import (
 	"github.com/shepherd-project/shepherd/scripts/daemons"
 )
 
-// Bounds of the herd after the leader was killed.
-const (
-	herdFactor = 3                // the busiest second, of the mean before
-	herdCalm   = 30 * time.Second // from then on no second is busier than that, and nothing fails
-)
+// herdCalm is the time from the leader's kill after which no second is much busier than before, and nothing fails.
+const herdCalm = 30 * time.Second
 
 // second is what happened in one.
 type second struct{ beats, others, dials, failed int64 }
@@ -76,7 +73,7 @@ func (b *bench) measure(ctx context.Context) error {
 		fmt.Println("    " + l)
 	}
 	fmt.Printf("  slowest heartbeat               %v\n", time.Duration(b.fleet.worst.Load()).Round(time.Millisecond))
-	return errors.Join(b.judge(ctx, leader, term, killed >= 0), herd(seconds, killed))
+	return errors.Join(b.judge(ctx, leader, term, killed >= 0), herd(seconds, killed, b.agents))
 }
 
 // record counts every second, and kills the leader after a third of the time.
@@ -134,8 +131,9 @@ func (b *bench) judge(ctx context.Context, leader *harness.Server, term uint64, 
 	return errors.Join(errs...)
 }
 
-// herd judges the rate of requests after the kill by that before.
-func herd(seconds []second, killed int) error {
+// herd judges the rate of requests after the kill by that before. A third of the agents list and watch again
+// within about a second, so that second may have one more request for each agent.
+func herd(seconds []second, killed, agents int) error {
 	var steady []float64
 	mean := 0.0
 	for _, s := range seconds[:max(killed, 0)] {
@@ -155,8 +153,8 @@ func herd(seconds []second, killed int) error {
 	}
 	fmt.Printf("  requests a second               %.0f before, at most %.0f after: %.1f times\n", mean, peak, peak/mean)
 	fmt.Printf("  calm after                      %v\n", calm)
-	if peak > herdFactor*mean || calm > herdCalm {
-		return fmt.Errorf("the herd made %.1f times as many requests, for %v: at most %d times and %v are allowed", peak/mean, calm, herdFactor, herdCalm)
+	if limit := mean + float64(agents); peak > limit || calm > herdCalm {
+		return fmt.Errorf("the herd made up to %.0f requests a second, for %v: at most %.0f and %v are allowed", peak, calm, limit, herdCalm)
 	}
 	return nil
 }
