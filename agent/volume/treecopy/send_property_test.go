@@ -123,6 +123,41 @@ func (w *writer) changeSome(limit int) {
 	}
 }
 
+// topNames are the first components of the writer's names.
+var topNames = []string{"a", "b", "c", "d", "e", "f"}
+
+// plant gives each of the top names a new file or directory.
+func (w *writer) plant(t *testing.T) {
+	for _, name := range topNames {
+		must(t, w.root.RemoveAll(name))
+		if w.IntN(2) == 0 {
+			must(t, w.root.WriteFile(name, nil, 0o600))
+		} else {
+			must(t, w.root.Mkdir(name, 0o755), w.root.WriteFile(name+"/"+w.topName(), nil, 0o600))
+		}
+	}
+}
+
+func (w *writer) topName() string { return topNames[w.IntN(len(topNames))] }
+
+// replace gives a name to a new file of any type, or to none.
+func (w *writer) replace(t *testing.T) {
+	name := w.topName()
+	must(t, w.root.RemoveAll(name))
+	switch w.IntN(6) {
+	case 0:
+		must(t, w.root.WriteFile(name, []byte(w.name()), 0o600))
+	case 1:
+		must(t, w.root.Mkdir(name, 0o755))
+	case 2:
+		must(t, w.root.Mkdir(name, 0o755), w.root.WriteFile(name+"/"+w.topName(), nil, 0o600))
+	case 3:
+		must(t, w.root.Symlink(w.name(), name))
+	case 4:
+		_ = w.root.Link(w.topName(), name) // it fails for a directory or a missing name
+	}
+}
+
 // Changes come between passes, at each step of a pass, and between sessions. The seed decides them, but ext4 lists
 // a directory in another order after each mkfs. So a failure there may need several runs of its seed.
 //
@@ -143,6 +178,29 @@ func TestMoveEqualsTheSourceAfterAnyChanges(t *testing.T) {
 			w.changeSome(10)
 			m.finish(t, s)
 		}
+	})
+}
+
+// A pass looks for removals only if its walk has missed a name. Among many changes, or beside a hard link, it nearly
+// always has. So here a pass follows at most two changes, and the tree often begins anew without links.
+//
+//gate:slow
+func TestEachPassFollowsAFewChanges(t *testing.T) {
+	eachSeed(t, func(t *testing.T, disk string, seed uint64) {
+		m := newMove(t, disk, disk)
+		w := newWriter(t, m.source, seed, 0)
+		s := m.connect(t)
+		for range 10 {
+			w.plant(t)
+			s.verifiedPass(t, func() {})
+			for range 3 {
+				w.replace(t)
+				w.changeSome(2)
+				s.verifiedPass(t, func() {})
+			}
+		}
+		w.replace(t)
+		m.finish(t, s)
 	})
 }
 

@@ -41,3 +41,27 @@ func TestBatchesOfTheDeepestPathAreBounded(t *testing.T) {
 		t.Errorf("the directories of one path can hold batches of %d names", names)
 	}
 }
+
+// The last pass prefetches only in a wide directory. This one has several batches, and a wide directory within the first.
+func TestLastPassFollowsChangesInWideDirectories(t *testing.T) {
+	m := newMoveInMemory(t)
+	must(t, os.Mkdir(m.at("1-dir"), 0o700))
+	var names []string
+	for i := range batchSize(0) + 3*namesPerStep {
+		names = append(names, fmt.Sprint(i))
+	}
+	for i := range 3 * namesPerStep {
+		names = append(names, fmt.Sprint("1-dir/", i))
+	}
+	for i, name := range names {
+		must(t, os.WriteFile(m.at(name), make([]byte, i), 0o600))
+	}
+	s := m.connect(t)
+	s.ahead(t)
+	for i := 0; i+2 < len(names); i += 10 {
+		must(t, os.WriteFile(m.at(names[i]), []byte("new"), 0o600))
+		must(t, os.Rename(m.at(names[i+1]), m.at(names[i+1]+"-renamed")))
+		must(t, os.Remove(m.at(names[i+2])), os.Mkdir(m.at(names[i+2]), 0o700))
+	}
+	m.finish(t, s)
+}
