@@ -1,12 +1,20 @@
 package apiserver
 
 import (
+	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/shepherd-project/shepherd/api/apiserver/internal/imports"
+	"github.com/shepherd-project/shepherd/api/wire/imported"
+	"github.com/shepherd-project/shepherd/api/wire/nodefeature"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 func TestImagesOfANamespaceNeedItsRole(t *testing.T) {
@@ -56,6 +64,64 @@ func TestImagesOfANamespaceNeedItsRole(t *testing.T) {
 	}
 	f.want(f.as("user:ci", "POST", "/api/v1/nodes/n1/images?step=export&image=web:1", "", ""), 403, "nodes/images")
 	f.want(f.do("POST", imports.PathChange, "", "{}"), 405, "")
+}
+
+// restartingAgentFixture has the node n1, whose agent has just exited. The agent returns at another server, once that
+// has been asked twice in vain.
+func restartingAgentFixture(t *testing.T, agent http.Handler) *fixture {
+	f, peer := newFixture(t), NewStreams(nil)
+	var asked atomic.Int32
+	f.server.Streams().SetRelays(Relays{General: func(ctx context.Context, node string) (net.Conn, error) {
+		if asked.Add(1) <= 2 {
+			return nil, ErrNoStream
+		}
+		return peer.DialDirect(ctx, node)
+	}})
+	node := readyNode("n1", nil)
+	node.Status.NodeInfo.ContainerRuntimeVersion = nodefeature.RuntimeVersion()
+	f.put(node)
+	startAgent(t, peer, "n1", agent)
+	if err := startAgent(t, f.server.Streams(), "n1", agent).Close(); err != nil {
+		t.Fatal(err)
+	}
+	testenv.Until(t, "the end of the session", func() bool {
+		_, err := f.server.Streams().DialDirect(t.Context(), "n1")
+		return errors.Is(err, ErrNoStream)
+	})
+	return f
+}
+
+func TestImagesOfANamespaceOutlastTheRestartOfAnAgent(t *testing.T) {
+	t.Parallel()
+	const images = "/api/v1/namespaces/default/images"
+	item := imported.Item{Repository: "cluster.local/default/web", Tag: "1", Digest: fmt.Sprintf("sha256:%064d", 1)}
+	agent := http.NewServeMux()
+	agent.HandleFunc(imported.PathHeld, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintf(w, `[{"name":%q}]`, item.Build()) })
+	agent.HandleFunc(imported.PathLayers, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "{}") })
+	agent.HandleFunc(imported.PathBlobs, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "the blobs") })
+
+	t.Run("plan", func(t *testing.T) {
+		t.Parallel()
+		f := restartingAgentFixture(t, agent)
+		release := fmt.Sprintf(`{"tags":{%q:%q}}`, item.Name(), item.Digest)
+		var plan imported.Plan
+		if err := json.Unmarshal(f.want(f.do("POST", images+"?step=plan", "", release), http.StatusOK, "n1").body, &plan); err != nil {
+			t.Fatal(err)
+		}
+		if problem := plan.Targets[0].Problem; problem != "" {
+			t.Errorf("the import skips the node: %s", problem)
+		}
+	})
+	t.Run("export", func(t *testing.T) {
+		t.Parallel()
+		f := restartingAgentFixture(t, agent)
+		restoration, err := json.Marshal(imported.Restoration{Items: []imported.Item{item}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		f.want(f.do("POST", images+"?step=restore", "", string(restoration)), http.StatusOK, "")
+		f.want(f.do("POST", images+"?step=export&image="+item.Name().String(), "", ""), http.StatusOK, "the blobs")
+	})
 }
 
 func TestPodCannotNameImagesOfAnotherNamespace(t *testing.T) {

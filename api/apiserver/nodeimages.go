@@ -59,7 +59,7 @@ func newImageRoutes(s *Server) *imageRoutes {
 // serveImages serves the images of a node or of a namespace. No layer is buffered or goes through Raft.
 // The response begins when the node is done, so the audit log has the outcome.
 func (s *Server) serveImages(w http.ResponseWriter, r *http.Request, info request.Info) {
-	if !needsEveryAgent(info.Query.Get(imported.ParamStep)) {
+	if !needsEveryAgent(info) {
 		r = r.WithContext(tunnel.UnlessAbsent(r.Context()))
 	}
 	handle := s.images.handleNode
@@ -85,9 +85,10 @@ func (s *Server) serveImages(w http.ResponseWriter, r *http.Request, info reques
 	s.writeBody(w, r, http.StatusOK, "application/json", body)
 }
 
-// needsEveryAgent reports whether a step waits for absent agents, because their images decide what a catalog keeps.
-func needsEveryAgent(step string) bool {
-	return step == imported.StepSend || step == imported.StepTag || step == imported.StepRestore
+// needsEveryAgent reports whether a request waits for absent agents, which may only be restarting. The steps of a
+// namespace's import and export do, because they leave out a silent node. A request for one node fails instead.
+func needsEveryAgent(info request.Info) bool {
+	return info.Kind.Resource == "namespaces" && info.Verb == "create"
 }
 
 func auditImages(w http.ResponseWriter, images []wire.ImportedImage) {
