@@ -186,7 +186,8 @@ func newRevokeCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *
 			"is granted again. What its user has created stays, service accounts and their tokens included.\n" +
 			"With --namespace it takes only the role there, or the whole grant if that is its last role.\n" +
 			"A server that is cut off from the others refuses it too, except for status, diagnosis and drills.\n" +
-			"Restoring an older backup brings the access back until it expires: revoke it again.",
+			"Restoring an older backup without the old servers' data, as on blank machines, brings the access\n" +
+			"back until it expires: revoke it again.",
 		Args: usage.AtLeastOne,
 		RunE: func(cmd *cobra.Command, names []string) error {
 			namespace := *c.Flags.Namespace

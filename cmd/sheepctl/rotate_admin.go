@@ -23,7 +23,8 @@ import (
 
 const notRotated = "Access grants, other users' certificates, service account tokens and join tokens stay valid.\n" +
 	"So does the CA key, which every server and backup has: if it has leaked, run `sheepctl cluster rotate-ca`.\n" +
-	"Restoring an older backup brings the old credentials back, so take a new backup."
+	"Restoring an older backup without the old servers' data, as on blank machines, brings the old\n" +
+	"credentials back, so take a new backup."
 
 func newRotateAdminCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	return &cobra.Command{

@@ -19,7 +19,8 @@ func newRotateTokenCommand(c *apiclient.Client, streams genericiooptions.IOStrea
 		Long: "Revoke the join tokens for agents, servers or both, and create new ones. Every server replaces\n" +
 			"its own token files: the contacted server immediately, the others within seconds or when they\n" +
 			"return. Machines that have joined are not affected: remove an unwanted server with\n" +
-			"`sheepctl cluster remove`. Restoring an older backup brings its tokens back: revoke them again.",
+			"`sheepctl cluster remove`. Restoring an older backup without the old servers' data, as on blank\n" +
+			"machines, brings the backup's tokens back: revoke them again.",
 		Example:   "  sheepctl cluster rotate-token\n  sheepctl cluster rotate-token agent",
 		ValidArgs: []string{"agent", "server"},
 		Args:      cobra.MatchAll(cobra.MaximumNArgs(1), cobra.OnlyValidArgs),
