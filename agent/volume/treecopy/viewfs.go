@@ -85,8 +85,9 @@ func (f viewFS) Readlink(_ <-chan struct{}, in *fuse.InHeader) ([]byte, fuse.Sta
 	return []byte(f.node(in.NodeId).inode.target), fuse.OK
 }
 
-// OpenDir tells the kernel to succeed without asking. The kernel then also caches each directory's entries.
-func (viewFS) OpenDir(<-chan struct{}, *fuse.OpenIn, *fuse.OpenOut) fuse.Status { return fuse.ENOSYS }
+// OpenDir does not return ENOSYS, because the kernel would then cache each directory's entries. In older kernels
+// that cache has a race between two readers, and restic's scanner reads beside its archiver.
+func (viewFS) OpenDir(<-chan struct{}, *fuse.OpenIn, *fuse.OpenOut) fuse.Status { return fuse.OK }
 
 func (f viewFS) ReadDirPlus(_ <-chan struct{}, in *fuse.ReadIn, list *fuse.DirEntryList) fuse.Status {
 	dir := f.node(in.NodeId)

@@ -56,12 +56,13 @@ func TestViewEndsRequestsForXattrsWhenNoneRemain(t *testing.T) {
 	}
 }
 
-func TestViewEndsRequestsToOpen(t *testing.T) {
+func TestKernelCachesFilesButNoDirectories(t *testing.T) {
 	var fs viewFS
 	if got := fs.Open(nil, new(fuse.OpenIn), new(fuse.OpenOut)); got != fuse.ENOSYS {
 		t.Errorf("a file: status %v, want ENOSYS", got)
 	}
-	if got := fs.OpenDir(nil, new(fuse.OpenIn), new(fuse.OpenOut)); got != fuse.ENOSYS {
-		t.Errorf("a directory: status %v, want ENOSYS", got)
+	var dir fuse.OpenOut
+	if got := fs.OpenDir(nil, new(fuse.OpenIn), &dir); got != fuse.OK || dir.OpenFlags != 0 {
+		t.Errorf("a directory: status %v with flags %#x, want OK without flags", got, dir.OpenFlags)
 	}
 }
