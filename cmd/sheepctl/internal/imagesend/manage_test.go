@@ -53,26 +53,39 @@ func TestNodesAreAskedInParallel(t *testing.T) {
 
 func TestAbsentAgentsCostOneWaitAtMost(t *testing.T) {
 	nodes := numberedNodes(40)
-	for name, c := range map[string]struct {
-		run   func(*testing.T, *Upload) error
-		takes time.Duration
-	}{
-		"list": {func(t *testing.T, u *Upload) error { return u.ListOn(t.Context(), nodes)[0].Err }, 0},
-		"export": {func(t *testing.T, u *Upload) error {
+	const takes = 3 * time.Second
+	for name, run := range map[string]func(*testing.T, *Upload) error{
+		"list": func(t *testing.T, u *Upload) error { return u.ListOn(t.Context(), nodes)[0].Err },
+		"export": func(t *testing.T, u *Upload) error {
 			_, err := u.ExportOn(t.Context(), nodes[0], "web:1", true)
 			return err
-		}, 0},
-		"remove": {func(t *testing.T, u *Upload) error { return u.RemoveOn(t.Context(), nodes, []string{"web:1"})[0].Err }, 3 * time.Second},
-		"import": {func(t *testing.T, u *Upload) error { return u.Run(t.Context(), nodes) }, 3 * time.Second},
+		},
+		"remove": func(t *testing.T, u *Upload) error { return u.RemoveOn(t.Context(), nodes, []string{"web:1"})[0].Err },
+		"import": func(t *testing.T, u *Upload) error { return u.Run(t.Context(), nodes) },
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
-			err := c.run(t, uploadTo(func(string) (int, string) { return http.StatusServiceUnavailable, absentStatus }))
-			if took := time.Since(began); err == nil || took != c.takes {
-				t.Errorf("%s: %v after %v, want an error after %v", name, err, took, c.takes)
+			err := run(t, uploadTo(func(string) (int, string) { return http.StatusServiceUnavailable, absentStatus }))
+			if took := time.Since(began); err == nil || took != takes {
+				t.Errorf("%s: %v after %v, want an error after %v", name, err, took, takes)
 			}
 		})
 	}
+}
+
+func TestListOutlastsTheRestartOfAnAgent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		returns := time.Now().Add(time.Second)
+		u := uploadTo(func(string) (int, string) {
+			if time.Now().Before(returns) {
+				return http.StatusServiceUnavailable, absentStatus
+			}
+			return http.StatusOK, `[{"name":"web:1"}]`
+		})
+		if r := u.ListOn(t.Context(), []string{"w"})[0]; r.Err != nil || len(r.Items) != 1 {
+			t.Errorf("the result is %+v", r)
+		}
+	})
 }
 
 func TestImportOutlastsTheRestartOfAnAgent(t *testing.T) {

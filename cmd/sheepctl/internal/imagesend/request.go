@@ -22,7 +22,6 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/base/input"
 	"github.com/shepherd-project/shepherd/api/wire"
-	"github.com/shepherd-project/shepherd/api/wire/imported"
 	"github.com/shepherd-project/shepherd/cmd/internal/support"
 )
 
@@ -31,7 +30,7 @@ const (
 	retryInterval    = time.Second
 	// An import is idempotent, so it is repeated after a broken connection and at a busy node.
 	attemptsBroken, attemptsBusy = 3, 25
-	// restartGrace is how long a command repeats its changes on nodes whose agents are absent. An agent may be restarting.
+	// restartGrace is how long a command repeats its calls to nodes whose agents are absent. An agent may be restarting.
 	restartGrace = 2 * time.Second
 	maxResponse  = 8 << 20
 	unknownSize  = -1
@@ -94,12 +93,9 @@ func attemptsFor(err error) int {
 
 // mayRepeat reports whether a call that has failed so often gets another attempt. All calls share restartGrace, so a
 // command waits once, however many agents are absent.
-func (u *Upload) mayRepeat(c call, err error, attempts int) bool {
+func (u *Upload) mayRepeat(err error, attempts int) bool {
 	if refused, ok := errors.AsType[*statusError](err); !ok || !refused.agentAbsent {
 		return attempts < attemptsFor(err)
-	}
-	if c.method == http.MethodGet || c.query.Get(imported.ParamStep) == imported.StepExport {
-		return false
 	}
 	u.firstAbsence.CompareAndSwap(nil, new(time.Now()))
 	return time.Since(*u.firstAbsence.Load()) < restartGrace
@@ -127,7 +123,7 @@ func (u *Upload) request(ctx context.Context, label string, c call, response any
 	target.RawQuery = c.query.Encode()
 	for attempt := 1; ; attempt++ {
 		err := u.attempt(ctx, client, label, target.String(), c, response)
-		if err == nil || ctx.Err() != nil || !u.mayRepeat(c, err, attempt) {
+		if err == nil || ctx.Err() != nil || !u.mayRepeat(err, attempt) {
 			return err
 		}
 		u.printf(u.ErrOut, "%s: retrying: %v\n", label, err)
