@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/netip"
 	"slices"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -17,14 +18,23 @@ import (
 // the silence of the endpoint's kernel, which a slow process does not cause:
 //
 //   - A connect has no response. Nothing was sent, so any request may go elsewhere.
-//   - TCP has not acknowledged a GET or a HEAD. The request may still have arrived, so no other method may be repeated.
+//   - TCP has not acknowledged a GET or a HEAD, and new connects get no response either. Without those, each lost ACK
+//     would duplicate a request. The request may still have arrived, so no other method may be repeated.
 //
-// One lost packet looks the same. So the endpoint stays in use, also as the request's last resort, unless a probe fails.
+// A few lost packets look the same. So the endpoint stays in use, also as the request's last resort, unless a probe fails.
 // A request gets one early try, and none away from the endpoint of its session.
 
 // silenceLimit is how long a kernel may be silent, beyond two round trips. Linux delays an ACK by 40 ms, or by one
 // round trip. With the watchdog's tick, an early try begins within 250 ms.
 const silenceLimit = 150 * time.Millisecond
+
+const (
+	// checkAfter is how long an ACK may be missing, beyond one round trip, before the kernel is checked. At least one
+	// tick of the watchdog lies between it and silenceLimit.
+	checkAfter = silenceLimit - quickTick
+	// checkConnects is how many connects one check makes at once. With 10% loss, both fail in 4% of the checks.
+	checkConnects = 2
+)
 
 var errSilent = fmt.Errorf("%w: its machine does not respond", errLost)
 
@@ -59,8 +69,28 @@ func (e *endpoint) dial(ctx context.Context, dialer *net.Dialer) (net.Conn, erro
 	c, err := dialer.DialContext(ctx, "tcp", e.address)
 	if err == nil {
 		e.noteConnect(time.Since(began))
+		e.connectedAt.Store(new(time.Now()))
 	}
 	return c, err
+}
+
+// checkKernel connects in the background, so that connectedAt shows whether the endpoint's kernel responds.
+func (e *endpoint) checkKernel() {
+	if !e.checking.CompareAndSwap(false, true) {
+		return
+	}
+	go func() {
+		defer e.checking.Store(false)
+		var connects sync.WaitGroup
+		for range checkConnects {
+			connects.Go(func() {
+				if c, err := e.dialBriefly(context.Background(), backendDialer); err == nil {
+					_ = c.Close() // nothing was sent on it
+				}
+			})
+		}
+		connects.Wait()
+	}()
 }
 
 // noteConnect ignores a connect whose SYN was repeated, because that says nothing about the round trip.
@@ -129,7 +159,7 @@ type sendMark struct {
 	conn *net.TCPConn
 	// written counts what precedes the request, as TCP counts acknowledged bytes: with one for the SYN.
 	written uint64
-	// The other fields belong to the watchdog. at is when the count of acknowledged bytes last rose, or else the mark's time.
+	// The other fields belong to the watchdog. at is the kernel's last sign of life, or else the mark's time.
 	at            time.Time
 	acknowledged  uint64
 	wasUnanswered bool
@@ -160,11 +190,28 @@ func (a *attempt) isUnacknowledged() bool {
 		a.mark.CompareAndSwap(mark, nil)
 		return false
 	}
-	return mark.showsSilence(info, time.Now())
+	state := mark.judge(info, a.endpoint.connectedAt.Load(), time.Now())
+	if state == ackLate {
+		a.endpoint.checkKernel()
+	}
+	return state == kernelSilent
 }
 
-// showsSilence takes the connection's state at a tick. A kernel that acknowledges what precedes the request is not silent.
-func (m *sendMark) showsSilence(info *unix.TCPInfo, now time.Time) bool {
+// sendState is what is known of a request that TCP has not acknowledged.
+type sendState int
+
+const (
+	ackAwaited sendState = iota
+	ackLate
+	kernelSilent
+)
+
+// judge takes the connection's state at a tick, and the time of the endpoint's last connect, which may be nil.
+// A kernel that accepts a connection, or acknowledges what precedes the request, is not silent.
+func (m *sendMark) judge(info *unix.TCPInfo, connectedAt *time.Time, now time.Time) sendState {
+	if connectedAt != nil && connectedAt.After(m.at) {
+		m.at = *connectedAt
+	}
 	if info.Bytes_acked > m.acknowledged {
 		m.acknowledged, m.at = info.Bytes_acked, now
 	}
@@ -172,5 +219,11 @@ func (m *sendMark) showsSilence(info *unix.TCPInfo, now time.Time) bool {
 	wasUnanswered := m.wasUnanswered
 	m.wasUnanswered = isUnanswered
 	roundTrip := time.Duration(info.Rtt) * time.Microsecond
-	return wasUnanswered && isUnanswered && now.Sub(m.at) >= silenceLimit+2*roundTrip
+	switch silence := now.Sub(m.at); {
+	case !isUnanswered, silence < checkAfter+roundTrip:
+		return ackAwaited
+	case wasUnanswered && silence >= silenceLimit+2*roundTrip:
+		return kernelSilent
+	}
+	return ackLate
 }

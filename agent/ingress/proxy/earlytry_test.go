@@ -59,6 +59,12 @@ func (m *mortal) silenceConnections(silent bool) {
 	}
 }
 
+// silence filters all its sockets, as the death of its machine would.
+func (m *mortal) silence(silent bool) {
+	setSilent(m.listener, silent)
+	m.silenceConnections(silent)
+}
+
 // aimAt makes round robin choose an endpoint next, and returns it.
 func (f *fixture) aimAt(index int) *endpoint {
 	b := f.server.routes.Load().backends.Get("web")
@@ -136,10 +142,10 @@ func TestOnlyReadsLeaveWithoutAnACK(t *testing.T) {
 				setEndpoints(m.address)
 				want(t, f.send("GET", "/", nil), "200 mortal")
 				setEndpoints(m.address, serve(t, says("other")))
-				m.silenceConnections(true)
+				m.silence(true)
 				withoutProbes(f.aimAt(0))
 				if !leaves {
-					time.AfterFunc(4*silenceLimit, func() { m.silenceConnections(false) })
+					time.AfterFunc(4*silenceLimit, func() { m.silence(false) })
 				}
 				want(t, f.send(method, "/", nil), "200")
 				if left := f.server.retries.Load() > 0; left != leaves {
@@ -197,7 +203,7 @@ func TestRequestReturnsAfterAWrongEarlyTry(t *testing.T) {
 	want(t, <-result, "200 mortal!")
 }
 
-// The endpoint has only lost a packet, and the other one's machine has just died.
+// The endpoint has only lost a few packets, and the other one's machine has just died.
 func TestRequestReturnsFromADeadMachine(t *testing.T) {
 	t.Parallel()
 	healthy, dead := newMortal(t, "127.0.1.1"), newMortal(t, "127.0.2.1")
@@ -207,11 +213,14 @@ func TestRequestReturnsFromADeadMachine(t *testing.T) {
 		f.aimAt(i)
 		want(t, f.send("GET", "/", nil), "200 mortal")
 	}
-	healthy.silenceConnections(true)
-	dead.silenceConnections(true)
-	setSilent(dead.listener, true)
-	f.aimAt(0)
-	want(t, f.send("GET", "/", nil), "200 mortal")
+	healthy.silence(true)
+	dead.silence(true)
+	withoutProbes(f.aimAt(0))
+	result := make(chan string)
+	go func() { result <- f.send("GET", "/", nil) }()
+	testenv.Until(t, "the early try", func() bool { return f.server.retries.Load() > 0 })
+	setSilent(healthy.listener, false)
+	want(t, <-result, "200 mortal")
 }
 
 func TestMissingACKStartsAProbe(t *testing.T) {
@@ -221,11 +230,64 @@ func TestMissingACKStartsAProbe(t *testing.T) {
 	f.keepConnections()
 	f.aimAt(0)
 	want(t, f.send("GET", "/", nil), "200 mortal")
-	m.silenceConnections(true)
-	setSilent(m.listener, true)
+	m.silence(true)
 	e := f.aimAt(0)
 	want(t, f.send("GET", "/", nil), "200 other")
 	testenv.Until(t, "the probe has failed", e.failing.Load)
+}
+
+func TestMissingACKChecksTheKernel(t *testing.T) {
+	t.Parallel()
+	m := newMortal(t, "127.0.1.1")
+	f := newFixture(t, m.address, serve(t, says("other")))
+	f.keepConnections()
+	f.aimAt(0)
+	want(t, f.send("GET", "/", nil), "200 mortal")
+	e := f.aimAt(0)
+	withoutProbes(e)
+	m.silenceConnections(true)
+	before := e.connectedAt.Load()
+	result := make(chan string)
+	go func() { result <- f.send("GET", "/", nil) }()
+	testenv.Until(t, "a new connect", func() bool { return e.connectedAt.Load() != before })
+	m.silenceConnections(false)
+	want(t, <-result, "200") // a starved proxy may have left before it saw that connect
+}
+
+func TestLostACKIsNoSilence(t *testing.T) {
+	const ms = time.Millisecond
+	for _, roundTrip := range []time.Duration{0, 20 * ms, 80 * ms, 300 * ms} {
+		for firstTick := ms; firstTick <= quickTick; firstTick += ms {
+			for _, responds := range []bool{true, false} {
+				if left := leavesWithoutACK(roundTrip, firstTick, responds); left == responds {
+					t.Errorf("round trip of %v, first tick after %v, the kernel responds: %t; the request leaves: %t",
+						roundTrip, firstTick, responds, left)
+				}
+			}
+		}
+	}
+}
+
+// leavesWithoutACK runs the watchdog's ticks for a request that is never acknowledged.
+func leavesWithoutACK(roundTrip, firstTick time.Duration, responds bool) bool {
+	sent := time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
+	mark := &sendMark{written: 1, at: sent}
+	info := &unix.TCPInfo{Unacked: 1, Rtt: uint32(roundTrip.Microseconds())}
+	var connectedAt, connects *time.Time
+	for now := sent.Add(firstTick); now.Sub(sent) < 5*time.Second; now = now.Add(quickTick) {
+		if connects != nil && connects.Before(now) {
+			connectedAt = connects
+			connects = nil
+		}
+		state := mark.judge(info, connectedAt, now)
+		if state == kernelSilent {
+			return true
+		}
+		if state == ackLate && responds && connects == nil {
+			connects = new(now.Add(roundTrip))
+		}
+	}
+	return false
 }
 
 func TestDrainingUploadIsNoSilence(t *testing.T) {
@@ -234,7 +296,7 @@ func TestDrainingUploadIsNoSilence(t *testing.T) {
 	info := &unix.TCPInfo{Unacked: 10}
 	tick := func() bool {
 		now = now.Add(100 * time.Millisecond)
-		return mark.showsSilence(info, now)
+		return mark.judge(info, nil, now) == kernelSilent
 	}
 	for range 10 {
 		if info.Bytes_acked += 1000; tick() {
