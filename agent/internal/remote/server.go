@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/shepherd-project/shepherd/agent/host/loop"
 	"github.com/shepherd-project/shepherd/agent/runtime"
 )
 
@@ -125,10 +126,24 @@ func (s *Server) serveProcess(run process) http.HandlerFunc {
 	}
 }
 
+// An agent that has just started gets requests before it has adopted its pods. They wait for podTimeout.
+const podTimeout, podPoll = 3 * time.Second, 20 * time.Millisecond
+
+// awaitPod returns nil if the pod is not on this node.
+func (s *Server) awaitPod(ctx context.Context, uid string) *corev1.Pod {
+	ctx, cancel := context.WithTimeout(ctx, podTimeout)
+	defer cancel()
+	for {
+		if pod := s.cfg.Find(uid); pod != nil || !loop.Sleep(ctx, podPoll) {
+			return pod
+		}
+	}
+}
+
 // admit looks up the pod and acquires a slot for one more client of it.
 func (s *Server) admit(w http.ResponseWriter, r *http.Request) (uid string, release func(), ok bool) {
 	uid = r.URL.Query().Get("podUID")
-	pod := s.cfg.Find(uid)
+	pod := s.awaitPod(r.Context(), uid)
 	if pod == nil || pod.Namespace != r.PathValue("namespace") || pod.Name != r.PathValue("pod") {
 		http.Error(w, fmt.Sprintf("pod %q is not on this node", r.PathValue("pod")), http.StatusNotFound)
 		return "", nil, false
