@@ -131,6 +131,7 @@ func (u *testUser) busyTime(elapsed time.Duration) time.Duration {
 
 // after lets time pass. The test may then read the disk and its users, until it waits again.
 func (d *testDisk) after(wait time.Duration) {
+	d.do(func() {}) // the lock orders the test's earlier reads before the agent's later writes, and a sleep does not
 	time.Sleep(wait)
 	synctest.Wait()
 	d.do(func() {})
