@@ -105,6 +105,9 @@ func runRound(ctx context.Context, cfg Config, round int) (*Report, error) {
 	r.phase.Store("checking the cluster")
 	defer r.publish()()
 	if err := r.connect(ctx); err != nil {
+		if ctx.Err() != nil {
+			return nil, errInterrupted
+		}
 		return nil, refusal(err)
 	}
 	report, err := r.perform(ctx)
