@@ -105,10 +105,11 @@ func TestDeletedClaimIsListed(t *testing.T) {
 
 func TestChangesOfNodesAndPodsAreListed(t *testing.T) {
 	needLab(t)
+	const edited = " was edited by shepherd-admin: "
 	for want, change := range map[string]func(*shop){
-		"node/north was edited: metadata.labels.disk": func(s *shop) { s.sheepctl("label", "node", "north", "disk-") },
-		"node/north was edited: spec.taints.spare":    func(s *shop) { s.sheepctl("taint", "node", "north", "spare:NoSchedule") },
-		"node/south was edited: spec.taints.spare":    func(s *shop) { s.sheepctl("taint", "node", "south", "spare:NoSchedule") },
+		"node/north" + edited + "metadata.labels.disk": func(s *shop) { s.sheepctl("label", "node", "north", "disk-") },
+		"node/north" + edited + "spec.taints.spare":    func(s *shop) { s.sheepctl("taint", "node", "north", "spare:NoSchedule") },
+		"node/south" + edited + "spec.taints.spare":    func(s *shop) { s.sheepctl("taint", "node", "south", "spare:NoSchedule") },
 	} {
 		withShop(t, func(s *shop) {
 			s.sheepctl("label", "node", "north", "disk=ssd")
@@ -133,7 +134,7 @@ func TestChangesOfNodesAndPodsAreListed(t *testing.T) {
 		s.began = time.Now()
 		s.sheepctl("label", "pods", "-n", "shop", "-l", "app=web", "tier=back", "--overwrite")
 		time.Sleep(lastingTime)
-		s.wantLeads(`pod/shop/web-\S+ was edited: metadata.labels.tier`)
+		s.wantLeads(`pod/shop/web-\S+` + edited + "metadata.labels.tier")
 	})
 }
 
