@@ -108,8 +108,8 @@ func (c comparison) check(t *testing.T, s sequence) {
 // failure describes how Shepherd differs from all that Kubernetes has done, or is empty.
 func (c comparison) failure(t *testing.T, s sequence) string {
 	if c.shepherd[s.text()] == nil {
-		c.shepherd.add(s, onShepherd(t, s, false))
-		c.shepherd.add(s, onShepherd(t, s, true))
+		c.shepherd.add(s, checkTerminating(t, s, onShepherd(t, s, false)))
+		c.shepherd.add(s, checkTerminating(t, s, onShepherd(t, s, true)))
 	}
 	for i, mode := range []string{"with one leader, ", "with leader changes, "} {
 		if v, closest := compareAny(s, c.kubernetes[s.text()], c.shepherd[s.text()][i]); v.unexplained != nil {
