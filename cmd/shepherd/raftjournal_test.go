@@ -125,9 +125,9 @@ func TestReleaseWithoutJournalDoesNotVoteWithAShorterLog(t *testing.T) {
 	awaitBlame(t, c, "a newer release")
 	a.run(t)
 	b.awaitRepair("raft.db", "rejoined")
-	a.awaitVoters(3)
-	b.stopCleanly()
+	b.process.mustExit(1, "too old for this cluster")
 	b.run(t).awaitReady() // beside the journal of its former log
+	a.awaitVoters(3)
 	for _, s := range []*testServer{a, b, c} {
 		s.mustHave("kept")
 	}
