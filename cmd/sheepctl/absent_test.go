@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -9,8 +10,11 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+	"k8s.io/cli-runtime/pkg/genericclioptions"
 	"k8s.io/client-go/tools/clientcmd"
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
+
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 )
 
 // TestWithoutKubeconfig: who has none is told why, by every command that needs a
@@ -62,6 +66,17 @@ func TestWithoutKubeconfig(t *testing.T) {
 		check("it is the administrator's", "you may not read "+path, "sudo", "exit 1")
 	}()
 	<-ended
+}
+
+// A command over SSH needs no kubeconfig. It asks for the user's name at its end, before it reports its own result.
+func TestCommandOverSSHEndsWithoutKubeconfig(t *testing.T) {
+	t.Setenv(clientcmd.RecommendedConfigPathEnvVar, filepath.Join(t.TempDir(), "missing"))
+	cmdutil.BehaviorOnFatal(func(message string, _ int) { t.Fatalf("the program has ended: %s", message) })
+	defer cmdutil.DefaultBehaviorOnFatal()
+	c := apiclient.New(genericclioptions.NewConfigFlags(true), errors.New("there is no kubeconfig"))
+	if name := ownName(t.Context(), c); name != "" {
+		t.Errorf("the user is %q", name)
+	}
 }
 
 func TestVersionFlag(t *testing.T) {

@@ -41,8 +41,11 @@ func overSSHToKnown(c *apiclient.Client, cmd *cobra.Command, streams genericioop
 // ownName returns the user of a grant or of single sign-on, or "" if no server says who that is.
 func ownName(ctx context.Context, c *apiclient.Client) string {
 	const timeout = 2 * time.Second
+	if c.Absent != nil { // ToRESTConfig would end the program
+		return ""
+	}
 	config, err := c.Flags.ToRESTConfig()
-	if err != nil || c.Absent != nil || (config.BearerToken == "" && config.ExecProvider == nil) {
+	if err != nil || (config.BearerToken == "" && config.ExecProvider == nil) {
 		return ""
 	}
 	client, err := authenticationclient.NewForConfig(config)
