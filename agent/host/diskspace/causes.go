@@ -106,12 +106,13 @@ func (s *shortage) findDemand(onlyUsersWrite bool) {
 
 const unlimited = math.MaxInt64 / 4
 
-// allowance returns what a user may still take within its size.
+// allowance returns what a user may still take within its size. A writer may have passed that since its measurement.
 func (s *shortage) allowance(u *User) int64 {
-	if s.resource == Inodes || u.IsBeyond() {
+	left := u.Allowed - u.Used.Bytes - u.Unmeasured
+	if s.resource == Inodes || left < 0 {
 		return unlimited
 	}
-	return u.Allowed - u.Used.Bytes
+	return left
 }
 
 func (s *shortage) allowedToWriters() (sum int64) {

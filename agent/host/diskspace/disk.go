@@ -89,6 +89,8 @@ type User struct {
 	Earlier tree.Usage
 	// Rate is its growth between its last two measurements. Pace is that over the last minutes, with its pauses.
 	Rate, Pace tree.Usage
+	// Unmeasured is the bytes that it may have taken since Used was measured.
+	Unmeasured int64
 	// Imminent is what it may take before a stop can have an effect.
 	Imminent tree.Usage
 	// Hold is set for a claim whose pods were stopped, and wait.

@@ -44,6 +44,8 @@ type walk struct {
 	used  tree.Usage
 	ended time.Time
 	took  time.Duration
+	// free is the disk's free bytes when the walk began.
+	free int64
 	// isCut says that the walk has run out of time.
 	isCut bool
 }
@@ -61,6 +63,14 @@ func (a *account) isCounted() bool { return !a.last.ended.IsZero() }
 // isDue reports whether the last walk has ended at least cooldown times its own duration ago.
 func (a *account) isDue(cooldown time.Duration) bool {
 	return a.walking == nil && time.Since(a.last.ended) >= cooldown*a.last.took
+}
+
+// unmeasured returns the bytes that the disk has lost since the last walk began.
+func (a *account) unmeasured(in diskspace.Disk) int64 { return max(a.last.free-in.Free.Bytes, 0) }
+
+// isBehind reports whether it has missed a round, because its walks are slow. It may then be the cause of a shortage.
+func (a *account) isBehind(in diskspace.Disk) bool {
+	return a.unmeasured(in) > max(in.Free.Bytes/roundShare, in.Levels(diskspace.Bytes).Notable())
 }
 
 // measure counts a part of a tree if it cannot count all. Otherwise a pod could hide its files behind an error.
@@ -109,7 +119,7 @@ func (a *account) grownIn(period time.Duration) tree.Usage {
 	return diskspace.Excess(a.last.used, a.history[a.walkBefore(period)].used)
 }
 
-func (a *account) describe() diskspace.User {
+func (a *account) describe(in diskspace.Disk) diskspace.User {
 	u := diskspace.User{
 		ID: a.ID, Name: a.Name, IsClaim: a.IsClaim, Allowed: a.Allowed, Hold: a.hold,
 		Used: a.last.used, Taken: diskspace.Excess(a.last.used, a.base),
@@ -120,6 +130,9 @@ func (a *account) describe() diskspace.User {
 	}
 	if time.Since(a.last.ended) <= trendWindow {
 		u.Rate = a.rate
+		if a.rate.Bytes > 0 {
+			u.Unmeasured = a.unmeasured(in)
+		}
 		// One large allocation is fast too, so only a speed that two measurements show is expected to go on.
 		u.Imminent = during(least(a.rate, a.rateBefore), stopTime+2*a.last.took)
 	}

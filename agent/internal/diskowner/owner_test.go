@@ -390,6 +390,27 @@ func TestRunawayIsStoppedAtItsRaisedSize(t *testing.T) {
 	})
 }
 
+// Between two walks, a fast writer passes its new size unseen.
+func TestRunawayErasesNothingAtItsRaisedSize(t *testing.T) {
+	for _, rate := range []int64{200 * mib, 700 * mib} {
+		for walk := time.Duration(0); walk <= 3*time.Second; walk += 250 * time.Millisecond {
+			t.Run(fmt.Sprintf("%d MiB a second, walks of %v", rate/mib, walk), func(t *testing.T) {
+				onDisk(t, 16*gib, 3*gib, func(t *testing.T, d *testDisk) {
+					d.delete("mistake", 3*gib, 0)
+					writer := d.add(testUser{name: "runaway", isClaim: true, allowed: gib, rate: 10 * mib, walk: walk})
+					d.after(5 * time.Minute)
+					d.want(t, "runaway", "")
+					d.do(func() { writer.allowed, writer.rate = writer.used+d.free/4, rate })
+					d.after(time.Minute)
+					if d.want(t, "runaway", ""); writer.stops != 2 {
+						t.Errorf("it was stopped %d times", writer.stops)
+					}
+				})
+			})
+		}
+	}
+}
+
 func TestRunawayWithManyFilesIsFound(t *testing.T) {
 	onDisk(t, 16*gib, 3*gib, func(t *testing.T, d *testDisk) {
 		d.add(testUser{name: "innocent", used: 3 * gib})

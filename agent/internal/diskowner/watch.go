@@ -60,7 +60,7 @@ func (w *watch) update(ctx context.Context, in diskspace.Disk) {
 	switch {
 	case w.isOutdated:
 		w.measureAll(ctx, in, 0)
-	case fills:
+	case fills, w.canCatchUp(in):
 		w.measureAll(ctx, in, urgentCooldown)
 	case isShort && time.Since(w.round.at) >= Interval:
 		w.measureAll(ctx, in, routineCooldown)
@@ -116,6 +116,7 @@ func (w *watch) measureAll(ctx context.Context, in diskspace.Disk, cooldown time
 		w.tasks.Go(func() {
 			done := walk{ended: time.Now(), isCut: true}
 			loop.Guard(w.cfg.Logger, "disk usage", func() { done = w.measure(ctx, user) })
+			done.free = in.Free.Bytes
 			result <- done
 		})
 	}
@@ -158,6 +159,15 @@ func (w *watch) listUsers(in diskspace.Disk) {
 	}
 }
 
+func (w *watch) canCatchUp(in diskspace.Disk) bool {
+	for _, a := range w.accounts {
+		if a.isBehind(in) && a.isDue(urgentCooldown) {
+			return true
+		}
+	}
+	return false
+}
+
 func (w *watch) holdsAny() bool {
 	for _, a := range w.accounts {
 		if a.hold != nil {
@@ -175,8 +185,8 @@ func (w *watch) describe(in *diskspace.Disk) {
 	in.IsSettled = in.IsSettled && time.Since(w.podLeft) >= removalTime
 	for _, id := range slices.Sorted(maps.Keys(w.accounts)) {
 		a := w.accounts[id]
-		in.IsSettled = in.IsSettled && a.isCounted()
-		in.Users = append(in.Users, a.describe())
+		in.IsSettled = in.IsSettled && a.isCounted() && !a.isBehind(*in)
+		in.Users = append(in.Users, a.describe(*in))
 	}
 }
 
