@@ -104,7 +104,8 @@ func (r *Runtime) attemptEnded(podUID, container string, attempt int) bool {
 	defer r.mu.Unlock()
 	p := r.pods[podUID]
 	if p == nil {
-		return true
+		_, err := os.Stat(r.podDir(podUID)) // it exists if Recover has yet to adopt the pod
+		return err != nil
 	}
 	c := p.containers[container]
 	return c == nil || c.Attempt != attempt || c.State == shim.Exited

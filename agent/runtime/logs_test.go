@@ -148,6 +148,33 @@ func TestLogRotation(t *testing.T) {
 	}
 }
 
+// A restarted agent serves logs before it has adopted its pods.
+func TestFollowOutlastsTheAdoption(t *testing.T) {
+	c := testConfig(t)
+	first := openRuntime(t, c)
+	createPod(t, first)
+	start(t, first, guest("a", "sleep"))
+	if err := first.Close(); err != nil {
+		t.Fatal(err)
+	}
+	r, err := New(c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if r.attemptEnded("uid-1", "a", 0) {
+		t.Error("the log of a running container has ended")
+	}
+	if err := errors.Join(r.Recover(testContext(t)), r.RemovePod(testContext(t), "uid-1", 0)); err != nil {
+		t.Error(err)
+	}
+	if !r.attemptEnded("uid-1", "a", 0) {
+		t.Error("the log of a removed pod goes on")
+	}
+	if err := r.Close(); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestFollowEndsWithContext(t *testing.T) {
 	r := newRuntime(t)
 	start(t, r, guest("a", "sleep"))
