@@ -57,7 +57,7 @@ type endpoint struct {
 	probing   atomic.Bool
 	// connectTime is the duration of a recent connect.
 	connectTime atomic.Int64
-	// connectedAt is when a connect last succeeded, or nil. checking says that checkKernel is at work.
+	// connectedAt is when its kernel last responded to a connect, or nil. checking says that checkKernel is at work.
 	connectedAt atomic.Pointer[time.Time]
 	checking    atomic.Bool
 	// lastSuccess is the time of its last good response, from processStart, or zero.

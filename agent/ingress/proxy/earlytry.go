@@ -69,22 +69,34 @@ func (e *endpoint) dial(ctx context.Context, dialer *net.Dialer) (net.Conn, erro
 	c, err := dialer.DialContext(ctx, "tcp", e.address)
 	if err == nil {
 		e.noteConnect(time.Since(began))
+	}
+	if kernelResponded(err) {
 		e.connectedAt.Store(new(time.Now()))
 	}
 	return c, err
 }
 
+// kernelResponded takes the result of a connect. A pod that shuts down refuses connects, and still finishes its requests.
+func kernelResponded(err error) bool { return err == nil || errors.Is(err, unix.ECONNREFUSED) }
+
 // checkKernel connects in the background, so that connectedAt shows whether the endpoint's kernel responds.
+// The first response ends the check, because a lost SYN would otherwise delay the next one.
 func (e *endpoint) checkKernel() {
 	if !e.checking.CompareAndSwap(false, true) {
 		return
 	}
 	go func() {
 		defer e.checking.Store(false)
+		ctx, cancel := context.WithCancel(context.Background())
+		defer cancel()
 		var connects sync.WaitGroup
 		for range checkConnects {
 			connects.Go(func() {
-				if c, err := e.dialBriefly(context.Background(), backendDialer); err == nil {
+				c, err := e.dialBriefly(ctx, backendDialer)
+				if kernelResponded(err) {
+					cancel()
+				}
+				if err == nil {
 					_ = c.Close() // nothing was sent on it
 				}
 			})
@@ -207,7 +219,7 @@ const (
 )
 
 // judge takes the connection's state at a tick, and the time of the endpoint's last connect, which may be nil.
-// A kernel that accepts a connection, or acknowledges what precedes the request, is not silent.
+// A kernel that responds to a connect, or acknowledges what precedes the request, is not silent.
 func (m *sendMark) judge(info *unix.TCPInfo, connectedAt *time.Time, now time.Time) sendState {
 	if connectedAt != nil && connectedAt.After(m.at) {
 		m.at = *connectedAt

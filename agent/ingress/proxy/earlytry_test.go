@@ -254,6 +254,17 @@ func TestMissingACKChecksTheKernel(t *testing.T) {
 	want(t, <-result, "200") // a starved proxy may have left before it saw that connect
 }
 
+func TestRefusedConnectIsNoSilence(t *testing.T) {
+	t.Parallel()
+	l := must(net.Listen("tcp", "127.0.1.1:0"))
+	e := &endpoint{address: l.Addr().String()}
+	must(0, l.Close())
+	testenv.Until(t, "a check has seen the kernel", func() bool {
+		e.checkKernel()
+		return e.connectedAt.Load() != nil
+	})
+}
+
 func TestLostACKIsNoSilence(t *testing.T) {
 	const ms = time.Millisecond
 	for _, roundTrip := range []time.Duration{0, 20 * ms, 80 * ms, 300 * ms} {
