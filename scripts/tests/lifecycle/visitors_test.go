@@ -27,6 +27,7 @@ type visitor func() error
 func (s *site) visit(what string, visitors map[string]visitor, work func()) {
 	done := make(chan struct{})
 	var running sync.WaitGroup
+	defer s.explainFailedVisit()
 	defer running.Wait()
 	defer close(done)
 	for name, request := range visitors {
@@ -50,6 +51,17 @@ func (s *site) visit(what string, visitors map[string]visitor, work func()) {
 		})
 	}
 	work()
+}
+
+// explainFailedVisit shows whether a VIP has moved, or a proxy was replaced. The journals' ends are later than that.
+func (s *site) explainFailedVisit() {
+	if !s.t.Failed() {
+		return
+	}
+	for name, h := range s.hosts {
+		log, err := h.try("journalctl --output=cat --unit='shepherd-*' | grep -E 'VIP|shepherd.proxy|Unreachable' | tail -30")
+		s.t.Logf("VIPs and proxies on %s (%v):\n%s", name, err, log)
+	}
 }
 
 func (s *site) httpVisitor(keepAlive bool) visitor {
