@@ -1,6 +1,7 @@
 package runtime
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -33,13 +34,8 @@ func (r *Runtime) Logs(ctx context.Context, podUID, container string, o LogOptio
 		return nil, fmt.Errorf("log of container %s: %w", container, err)
 	}
 	l := newLogReader(ctx, path, files, o, func() bool { return r.attemptEnded(podUID, container, attempt) })
-	if p, err := r.get(podUID); err == nil && o.Follow && !l.ended() {
-		l.shimDied = func() bool {
-			r.mu.Lock()
-			defer r.mu.Unlock()
-			c := p.containers[container]
-			return c != nil && c.Attempt == attempt && c.Reason == shim.ReasonUnknown
-		}
+	if o.Follow && !l.ended() {
+		l.shimDied = r.watchShim(podUID, container, attempt)
 	}
 	if o.TailLines != nil {
 		if err := l.seekTail(*o.TailLines); err != nil {
@@ -48,6 +44,23 @@ func (r *Runtime) Logs(ctx context.Context, podUID, container string, o LogOptio
 		}
 	}
 	return l, nil
+}
+
+// watchShim returns a function that reports whether an attempt has ended with its shim. The pod may be adopted later.
+func (r *Runtime) watchShim(podUID, container string, attempt int) func() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	known := r.pods[podUID] // it keeps its containers after its removal
+	return func() bool {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		p := cmp.Or(known, r.pods[podUID])
+		if p == nil {
+			return false
+		}
+		c := p.containers[container]
+		return c != nil && c.Attempt == attempt && c.Reason == shim.ReasonUnknown
+	}
 }
 
 // createLog creates an attempt's log before the shim writes to it, so that collectors find even a
