@@ -24,6 +24,8 @@ type shortage struct {
 	resource      Resource
 	free, erasing int64
 
+	// rates is the sum of the users' rates.
+	rates int64
 	// writers grow at a rate that matters beside the fastest growth on the disk.
 	writers []*User
 	// suspects are the writers that have taken a notable amount, and taken is the sum of that.
@@ -42,12 +44,12 @@ type shortage struct {
 
 func newShortage(d *Disk, r Resource) *shortage {
 	s := &shortage{Disk: d, Levels: d.Levels(r), resource: r, free: r.Of(d.Free), erasing: r.Of(d.Erasing)}
-	var all, fastest int64
+	var fastest int64
 	for _, u := range d.Users {
-		all += s.of(u.Rate)
+		s.rates += s.of(u.Rate)
 		fastest = max(fastest, s.of(u.Rate))
 	}
-	otherFiles := max(s.of(d.MeasuredLoss)-all, 0)
+	otherFiles := max(s.of(d.MeasuredLoss)-s.rates, 0)
 	for i := range d.Users {
 		u := &d.Users[i]
 		if rate := s.of(u.Rate); rate > 0 && rate >= max(fastest, otherFiles)/minorShare {
@@ -88,13 +90,12 @@ func (s *shortage) findSuspects() {
 
 // findDemand expects a user within its size to end there, however fast it writes. Anything else goes on.
 func (s *shortage) findDemand(onlyUsersWrite bool) {
-	var rates, bounded int64
+	var bounded int64
 	for i := range s.Users {
 		u := &s.Users[i]
-		rates += s.of(u.Rate)
 		bounded += min(s.of(u.Rate), s.allowance(u))
 	}
-	s.demand = max(s.of(s.Loss), rates)
+	s.demand = max(s.of(s.Loss), s.rates)
 	if onlyUsersWrite && len(s.writers) > 0 && s.allowedToWriters() <= s.demand {
 		s.demand, s.isBounded = max(bounded, s.allowedToWriters()), true
 	}
@@ -106,9 +107,11 @@ func (s *shortage) findDemand(onlyUsersWrite bool) {
 
 const unlimited = math.MaxInt64 / 4
 
-// allowance returns what a user may still take within its size. A writer may have passed that since its measurement.
+// allowance returns what a user may still take within its size. A writer may have passed that since its measurement,
+// so it is charged with its share of what the disk has lost meanwhile.
 func (s *shortage) allowance(u *User) int64 {
-	left := u.Allowed - u.Used.Bytes - u.Unmeasured
+	share := float64(s.of(u.Rate)) / float64(max(s.rates, 1))
+	left := u.Allowed - u.Used.Bytes - int64(share*float64(u.Unmeasured))
 	if s.resource == Inodes || left < 0 {
 		return unlimited
 	}

@@ -74,6 +74,8 @@ func TestDecide(t *testing.T) {
 	slow.Earlier = size(5*gib - 10*mib)
 	passing := writer(5*gib+200*mib, 5*gib, runaway) // it was measured at 800 MiB
 	passing.Unmeasured = 500 * mib
+	beside := User{ID: "beside", IsClaim: true, Allowed: gib + 150*mib, Used: size(gib), Rate: size(runaway / 4), Unmeasured: 200 * mib}
+	twoWriters := []User{writer(5*gib, gib, runaway), beside}
 	pull := func(bytes int64) *Request { return &Request{Purpose: Image, Size: size(bytes)} }
 
 	for name, c := range map[string]struct {
@@ -118,6 +120,7 @@ func TestDecide(t *testing.T) {
 		"50 GiB at the floor":                   {free: 250 * mib, kept: []Kept{mistake}, users: []User{idle, writer(50*gib, 5*gib, runaway)}, want: "stop writer"},
 		"a fast write within a size":            {free: 800 * mib, kept: []Kept{volume("kept", 6*gib, 2*time.Hour, week)}, users: []User{writer(5*gib, gib, runaway)}, want: "erase kept"},
 		"a runaway has passed its size unseen":  {free: 300 * mib, kept: []Kept{mistake}, users: []User{passing}},
+		"a second writer, with slow walks":      {free: 800 * mib, kept: []Kept{mistake}, users: twoWriters, want: "erase mistake"},
 		"deleted for a fast write":              {free: 250 * mib, kept: []Kept{justDeleted}, users: []User{writer(50*gib, gib, runaway)}, want: "erase deleted"},
 		"a slow database has outgrown its size": {free: 800 * mib, kept: []Kept{justDeleted}, users: []User{writer(gib, 5*gib, gib)}, want: "erase deleted"},
 		"it was stopped before":                 {free: 800 * mib, kept: []Kept{justDeleted}, users: []User{held(writer(gib, 5*gib, gib), 800*mib)}, want: "erase deleted"},

@@ -89,7 +89,7 @@ type User struct {
 	Earlier tree.Usage
 	// Rate is its growth between its last two measurements. Pace is that over the last minutes, with its pauses.
 	Rate, Pace tree.Usage
-	// Unmeasured is the bytes that it may have taken since Used was measured.
+	// Unmeasured is the bytes that the disk has lost since Used was measured.
 	Unmeasured int64
 	// Imminent is what it may take before a stop can have an effect.
 	Imminent tree.Usage

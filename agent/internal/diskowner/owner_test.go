@@ -411,6 +411,18 @@ func TestRunawayErasesNothingAtItsRaisedSize(t *testing.T) {
 	}
 }
 
+// The walks of an idle claim are always behind the disk, and must not delay the erasure.
+func TestSlowWalksLetKeptDataGoForOtherFiles(t *testing.T) {
+	onDisk(t, 100*gib, 4*gib, func(t *testing.T, d *testDisk) {
+		d.delete("old", 20*gib, week)
+		d.add(testUser{name: "idle", isClaim: true, allowed: 50 * gib, used: 10 * gib, walk: 40 * time.Second})
+		d.add(testUser{rate: 2 * mib})
+		d.after(40 * time.Minute)
+		d.want(t, "", "old")
+		d.wantLeastFree(t, 512*mib)
+	})
+}
+
 func TestRunawayWithManyFilesIsFound(t *testing.T) {
 	onDisk(t, 16*gib, 3*gib, func(t *testing.T, d *testDisk) {
 		d.add(testUser{name: "innocent", used: 3 * gib})

@@ -185,7 +185,7 @@ func (w *watch) describe(in *diskspace.Disk) {
 	in.IsSettled = in.IsSettled && time.Since(w.podLeft) >= removalTime
 	for _, id := range slices.Sorted(maps.Keys(w.accounts)) {
 		a := w.accounts[id]
-		in.IsSettled = in.IsSettled && a.isCounted() && !a.isBehind(*in)
+		in.IsSettled = in.IsSettled && a.isCounted() && !a.mayHideBurst(*in)
 		in.Users = append(in.Users, a.describe(*in))
 	}
 }
