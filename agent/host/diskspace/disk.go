@@ -29,7 +29,8 @@ type Disk struct {
 	// MeasuredLoss is that rate between the last two measurements of the Users. What their rates leave of it is the
 	// growth of other files.
 	MeasuredLoss tree.Usage
-	// IsSettled says that Loss is known, that all Users are measured, and that no evicted pod still has its files.
+	// IsSettled says that Loss is known, that all Users are measured since the last burst of writes, and that no evicted
+	// pod still has its files.
 	IsSettled bool
 	// ShortFor is how long the free space has been below the Short level, or a claim has been held. TightFor is how long
 	// it has been below the Headroom.

@@ -390,7 +390,7 @@ func TestRunawayIsStoppedAtItsRaisedSize(t *testing.T) {
 	})
 }
 
-// Between two walks, a fast writer passes its new size unseen.
+// A fast writer passes its new size, and may fill the disk, before its next walk is due.
 func TestRunawayErasesNothingAtItsRaisedSize(t *testing.T) {
 	for _, rate := range []int64{200 * mib, 700 * mib} {
 		for walk := time.Duration(0); walk <= 3*time.Second; walk += 250 * time.Millisecond {
@@ -409,6 +409,18 @@ func TestRunawayErasesNothingAtItsRaisedSize(t *testing.T) {
 			})
 		}
 	}
+}
+
+// The full disk looks quiet long before a walk shows who has filled it.
+func TestFullDiskErasesNothingBeforeASlowWalkEnds(t *testing.T) {
+	onDisk(t, 16*gib, 2*gib, func(t *testing.T, d *testDisk) {
+		d.delete("mistake", 3*gib, week)
+		writer := d.add(testUser{name: "runaway", isClaim: true, allowed: gib, used: gib, walk: 30 * time.Second})
+		d.after(5 * time.Minute)
+		d.do(func() { writer.rate = 700 * mib })
+		d.after(5 * time.Minute)
+		d.want(t, "runaway", "")
+	})
 }
 
 // The walks of an idle claim are always behind the disk, and must not delay the erasure.
