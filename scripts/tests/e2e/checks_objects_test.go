@@ -21,6 +21,7 @@ func (c checkedCluster) proveObjects(t *testing.T) {
 	p.run(t, "rollout", "status", "deployment/web", "--timeout=300s")
 	cases := slices.Concat(c.placementCases(t, p), c.addressCases(t, p), c.storageCases(t, p))
 	checktest.Prove(t, p.shell, cases...)
+	checktest.Prove(t, p.shell, hostPathCase(t, p)) // its remedy puts two replicas on one node, which the check spread reports
 }
 
 // idleDeployment takes further fields of the template's metadata, of its spec, and of its container.
@@ -41,8 +42,6 @@ func (c checkedCluster) placementCases(t *testing.T, p *clientProgram) []checkte
 	const rareRef = "e2e/rare:1"
 	archive := filepath.Join(t.TempDir(), "rare.tar")
 	p.mustType(t, "mkimage -o "+archive+" -ref "+rareRef+" "+filepath.Join(binDir, "webapp"))
-	hostPath := "volumes: [{name: data, hostPath: {path: " + t.TempDir() + "}}]"
-	const mount = "volumeMounts: [{name: data, mountPath: /data}]"
 	return []checktest.Case{{
 		Check: "spread", Subject: "deployment/shop/pair", Status: "warning", Message: "all 2 replicas are on node w1",
 		Break: func(t *testing.T) {
@@ -61,13 +60,6 @@ func (c checkedCluster) placementCases(t *testing.T, p *clientProgram) []checkte
 		},
 		Remedy: "lower the requests or replicas",
 		Fix:    func(t *testing.T, _ checktest.Finding) { p.run(t, "scale", "deployment/large", "--replicas=1") },
-	}, {
-		Check: "hostpath", Subject: "deployment/shop/files", Status: "warning", Quiet: true,
-		Break:  func(t *testing.T) { p.apply(t, idleDeployment("files", 2, "", hostPath, mount)) },
-		Remedy: "a nodeSelector for kubernetes.io/hostname",
-		Fix: func(t *testing.T, _ checktest.Finding) {
-			p.apply(t, idleDeployment("files", 2, "", hostPath+", nodeSelector: {kubernetes.io/hostname: w1}", mount))
-		},
 	}, {
 		Check: "unsupported", Subject: "deployment/shop/shaped", Status: "warning", Quiet: true,
 		Break: func(t *testing.T) {
@@ -89,6 +81,20 @@ func (c checkedCluster) placementCases(t *testing.T, p *clientProgram) []checkte
 		Remedy: "sheepctl image import",
 		Fix:    func(t *testing.T, f checktest.Finding) { f.Type(t, "sheepctl image import", "FILE", archive) },
 	}}
+}
+
+// hostPathCase has two replicas, because a single one follows its data by itself.
+func hostPathCase(t *testing.T, p *clientProgram) checktest.Case {
+	hostPath := "volumes: [{name: data, hostPath: {path: " + t.TempDir() + "}}]"
+	const mount = "volumeMounts: [{name: data, mountPath: /data}]"
+	return checktest.Case{
+		Check: "hostpath", Subject: "deployment/shop/files", Status: "warning", Quiet: true,
+		Break:  func(t *testing.T) { p.apply(t, idleDeployment("files", 2, "", hostPath, mount)) },
+		Remedy: "a nodeSelector for kubernetes.io/hostname",
+		Fix: func(t *testing.T, _ checktest.Finding) {
+			p.apply(t, idleDeployment("files", 2, "", hostPath+", nodeSelector: {kubernetes.io/hostname: w1}", mount))
+		},
+	}
 }
 
 // changePasswordOfRunningPods changes it until the pods are clearly older, because their start is in whole seconds.
