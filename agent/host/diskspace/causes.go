@@ -108,10 +108,13 @@ func (s *shortage) findDemand(onlyUsersWrite bool) {
 const unlimited = math.MaxInt64 / 4
 
 // allowance returns what a user may still take within its size. A writer may have passed that since its measurement,
-// so it is charged with its share of what the disk has lost meanwhile.
+// so it is charged with all that the disk has lost meanwhile beyond the rates of the others.
 func (s *shortage) allowance(u *User) int64 {
-	share := float64(s.of(u.Rate)) / float64(max(s.rates, 1))
-	left := u.Allowed - u.Used.Bytes - int64(share*float64(u.Unmeasured))
+	left := u.Allowed - u.Used.Bytes
+	if u.Rate.Bytes > 0 {
+		byOthers := int64(float64(s.rates-s.of(u.Rate)) * u.Age.Hours())
+		left -= max(u.Unmeasured-byOthers, 0)
+	}
 	if s.resource == Inodes || left < 0 {
 		return unlimited
 	}

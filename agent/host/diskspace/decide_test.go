@@ -74,8 +74,13 @@ func TestDecide(t *testing.T) {
 	slow.Earlier = size(5*gib - 10*mib)
 	passing := writer(5*gib+200*mib, 5*gib, runaway) // it was measured at 800 MiB
 	passing.Unmeasured = 500 * mib
-	beside := User{ID: "beside", IsClaim: true, Allowed: gib + 150*mib, Used: size(gib), Rate: size(runaway / 4), Unmeasured: 200 * mib}
+	beside := User{ID: "beside", IsClaim: true, Allowed: gib + 150*mib, Used: size(gib), Rate: size(runaway / 4)}
+	beside.Age, beside.Unmeasured = 2*time.Second, 250*mib
 	twoWriters := []User{writer(5*gib, gib, runaway), beside}
+	beforeBurst := func(id string, left, rate int64) User {
+		return User{ID: id, IsClaim: true, Allowed: gib + left, Used: size(gib), Rate: size(rate), Age: 20 * time.Second, Unmeasured: 2 * gib}
+	}
+	oneBursts := []User{beforeBurst("a", 600*mib, 3600*mib), beforeBurst("b", 1600*mib, 3*3600*mib)}
 	pull := func(bytes int64) *Request { return &Request{Purpose: Image, Size: size(bytes)} }
 
 	for name, c := range map[string]struct {
@@ -121,6 +126,7 @@ func TestDecide(t *testing.T) {
 		"a fast write within a size":            {free: 800 * mib, kept: []Kept{volume("kept", 6*gib, 2*time.Hour, week)}, users: []User{writer(5*gib, gib, runaway)}, want: "erase kept"},
 		"a runaway has passed its size unseen":  {free: 300 * mib, kept: []Kept{mistake}, users: []User{passing}},
 		"a second writer, with slow walks":      {free: 800 * mib, kept: []Kept{mistake}, users: twoWriters, want: "erase mistake"},
+		"one of two writers fills it unseen":    {kept: []Kept{mistake}, users: oneBursts},
 		"deleted for a fast write":              {free: 250 * mib, kept: []Kept{justDeleted}, users: []User{writer(50*gib, gib, runaway)}, want: "erase deleted"},
 		"a slow database has outgrown its size": {free: 800 * mib, kept: []Kept{justDeleted}, users: []User{writer(gib, 5*gib, gib)}, want: "erase deleted"},
 		"it was stopped before":                 {free: 800 * mib, kept: []Kept{justDeleted}, users: []User{held(writer(gib, 5*gib, gib), 800*mib)}, want: "erase deleted"},

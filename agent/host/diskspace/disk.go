@@ -29,8 +29,7 @@ type Disk struct {
 	// MeasuredLoss is that rate between the last two measurements of the Users. What their rates leave of it is the
 	// growth of other files.
 	MeasuredLoss tree.Usage
-	// IsSettled says that Loss is known, that all Users are measured since the last burst of writes, and that no evicted
-	// pod still has its files.
+	// IsSettled says that Loss is known, that all Users are measured, and that no evicted pod still has its files.
 	IsSettled bool
 	// ShortFor is how long the free space has been below the Short level, or a claim has been held. TightFor is how long
 	// it has been below the Headroom.
@@ -90,7 +89,8 @@ type User struct {
 	Earlier tree.Usage
 	// Rate is its growth between its last two measurements. Pace is that over the last minutes, with its pauses.
 	Rate, Pace tree.Usage
-	// Unmeasured is the bytes that the disk has lost since Used was measured.
+	// Age is the time since the measurement of Used began. Unmeasured is the bytes that the disk has lost in that time.
+	Age        time.Duration
 	Unmeasured int64
 	// Imminent is what it may take before a stop can have an effect.
 	Imminent tree.Usage

@@ -69,18 +69,8 @@ func (a *account) isDue(cooldown time.Duration) bool {
 func (a *account) unmeasured(in diskspace.Disk) int64 { return max(a.last.free-in.Free.Bytes, 0) }
 
 // isBehind reports whether it has missed a round, because its walks are slow.
-func (a *account) isBehind(in diskspace.Disk) bool { return a.unmeasured(in) > roundLoss(in) }
-
-// mayHideBurst reports whether the disk has lost more since the last walk than its present rate explains. This user
-// may then be a runaway that only a full disk holds up.
-func (a *account) mayHideBurst(in diskspace.Disk) bool {
-	explained := during(in.Loss, time.Since(a.last.ended)+a.last.took)
-	return a.unmeasured(in)-explained.Bytes > roundLoss(in)
-}
-
-// roundLoss is the loss of bytes that outdates a walk.
-func roundLoss(in diskspace.Disk) int64 {
-	return max(in.Free.Bytes/roundShare, in.Levels(diskspace.Bytes).Notable())
+func (a *account) isBehind(in diskspace.Disk) bool {
+	return a.unmeasured(in) > max(in.Free.Bytes/roundShare, in.Levels(diskspace.Bytes).Notable())
 }
 
 // measure counts a part of a tree if it cannot count all. Otherwise a pod could hide its files behind an error.
@@ -132,14 +122,14 @@ func (a *account) grownIn(period time.Duration) tree.Usage {
 func (a *account) describe(in diskspace.Disk) diskspace.User {
 	u := diskspace.User{
 		ID: a.ID, Name: a.Name, IsClaim: a.IsClaim, Allowed: a.Allowed, Hold: a.hold,
-		Used: a.last.used, Taken: diskspace.Excess(a.last.used, a.base), Unmeasured: a.unmeasured(in),
+		Used: a.last.used, Taken: diskspace.Excess(a.last.used, a.base),
 	}
 	u.Earlier, u.Pace = diskspace.Excess(u.Taken, a.grownIn(historyWindow)), perHour(a.grownIn(paceWindow), paceWindow)
 	if u.IsBeyond() {
 		u.Taken = u.Taken.Add(a.blamed)
 	}
 	if time.Since(a.last.ended) <= trendWindow {
-		u.Rate = a.rate
+		u.Rate, u.Age, u.Unmeasured = a.rate, time.Since(a.last.ended)+a.last.took, a.unmeasured(in)
 		// One large allocation is fast too, so only a speed that two measurements show is expected to go on.
 		u.Imminent = during(least(a.rate, a.rateBefore), stopTime+2*a.last.took)
 	}

@@ -86,7 +86,10 @@ func onDisk(t *testing.T, total, free int64, test func(t *testing.T, d *testDisk
 func (d *testDisk) startAgent(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
-	wg.Go(func() { d.Run(ctx) })
+	wg.Go(func() {
+		time.Sleep(time.Nanosecond) // the first check must not race with the test's setup
+		d.Run(ctx)
+	})
 	d.stopAgent = func() {
 		cancel()
 		wg.Wait()

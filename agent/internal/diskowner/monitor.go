@@ -130,7 +130,11 @@ func (m *monitor) observe(ctx context.Context, in diskspace.Disk) {
 		m.watch = newWatch(m.disk)
 		m.watch.listUsers(in)
 	}
-	m.trend.add(time.Now(), in.Free)
+	window := trendWindow
+	if m.watch != nil && m.watch.awaitsWalk(in) {
+		window = fullWindow
+	}
+	m.trend.add(time.Now(), in.Free, window)
 	watched := func(l diskspace.Levels) int64 { return l.Watched }
 	ample := func(l diskspace.Levels) int64 { return l.Watched + l.Reserve } // hysteresis
 	m.short.runIf(isShort || (m.watch != nil && m.watch.holdsAny()))

@@ -423,6 +423,32 @@ func TestFullDiskErasesNothingBeforeASlowWalkEnds(t *testing.T) {
 	})
 }
 
+// The last walk is half an hour old, so the next one shows a low rate.
+func TestFullDiskErasesNothingAfterAQuietTime(t *testing.T) {
+	for _, rate := range []int64{50, 290, 330, 700} {
+		onDisk(t, 16*gib, 980*mib, func(t *testing.T, d *testDisk) {
+			d.delete("mistake", 3*gib, week)
+			writer := d.add(testUser{name: "runaway", isClaim: true, allowed: gib, used: gib, walk: 30 * time.Second})
+			d.after(30 * time.Minute)
+			d.do(func() { writer.rate = rate * mib })
+			d.after(2 * time.Minute)
+			d.want(t, "runaway", "")
+		})
+	}
+}
+
+// Once the walks have shown that no user has filled the disk, kept data goes.
+func TestFullDiskErasesForOtherFilesAfterASlowWalk(t *testing.T) {
+	onDisk(t, 16*gib, 2*gib, func(t *testing.T, d *testDisk) {
+		d.delete("old", 3*gib, week)
+		d.add(testUser{name: "idle", isClaim: true, allowed: gib, used: gib, walk: 30 * time.Second})
+		d.after(5 * time.Minute)
+		d.add(testUser{rate: 700 * mib, limit: 2 * gib})
+		d.after(2 * time.Minute)
+		d.want(t, "", "old")
+	})
+}
+
 // The walks of an idle claim are always behind the disk, and must not delay the erasure.
 func TestSlowWalksLetKeptDataGoForOtherFiles(t *testing.T) {
 	onDisk(t, 100*gib, 4*gib, func(t *testing.T, d *testDisk) {

@@ -168,6 +168,19 @@ func (w *watch) canCatchUp(in diskspace.Disk) bool {
 	return false
 }
 
+// awaitsWalk reports whether the disk is full, and a slow walk has yet to show who has filled it.
+func (w *watch) awaitsWalk(in diskspace.Disk) bool {
+	if in.Free.Bytes >= in.Levels(diskspace.Bytes).Floor {
+		return false
+	}
+	for _, a := range w.accounts {
+		if a.isBehind(in) {
+			return true
+		}
+	}
+	return false
+}
+
 func (w *watch) holdsAny() bool {
 	for _, a := range w.accounts {
 		if a.hold != nil {
@@ -185,7 +198,7 @@ func (w *watch) describe(in *diskspace.Disk) {
 	in.IsSettled = in.IsSettled && time.Since(w.podLeft) >= removalTime
 	for _, id := range slices.Sorted(maps.Keys(w.accounts)) {
 		a := w.accounts[id]
-		in.IsSettled = in.IsSettled && a.isCounted() && !a.mayHideBurst(*in)
+		in.IsSettled = in.IsSettled && a.isCounted()
 		in.Users = append(in.Users, a.describe(*in))
 	}
 }
