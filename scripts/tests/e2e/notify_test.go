@@ -132,7 +132,7 @@ func TestNotifications(t *testing.T) {
 	}
 
 	driller := c.drillUser(t, "driller", "edit", "shepherd:drill")
-	run(driller, "", "notify add "+box.url+"/json/"+targetSecret, 1, "administrator")
+	run(driller, "", "notify add "+box.url+"/json/"+targetSecret, 1, "it needs the role cluster-admin")
 	run(p, "", "notify add "+box.url+"/typo/"+targetSecret, 1, "status 404")
 	run(p, "", "notify list", 0, "tells nobody")
 	run(p, box.url+"/json/"+targetSecret+"\r\n", "notify add -", 0, "added json target json")
