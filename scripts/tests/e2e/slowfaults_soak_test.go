@@ -63,7 +63,7 @@ func TestFaultsThatNeedTime(t *testing.T) {
 	onWorker(t, c.servers[2], fmt.Sprintf(smallDisk, "4g"))
 	noError(t, c.workers[0].Daemon.Start())
 	noError(t, c.servers[2].Daemon.Start())
-	c.applyClaimSet(t, "db", "w1", "500Mi") // it stays within its size, so nothing may evict it
+	c.applyClaimSet(t, "db", "w1", "500Mi") // it stays within its size, and other files fill the disk, so nothing may evict it
 	c.applyClaimSet(t, "notes", "w2", "1Mi")
 	c.p.apply(t, toolsDeployment("store", "", "args: [sleep]")+toolsDeployment("shop", "", "args: [sleep]"))
 	c.p.run(t, "expose", "deployment", "store", "--port=80")
@@ -97,22 +97,31 @@ func (c *slowFaults) report(t *testing.T) *findings.Report {
 	return r
 }
 
-// fill grows the database's claim until the disk is that full.
-func (c *slowFaults) fill(t *testing.T, percent int) {
-	onWorker(t, c.workers[0], fmt.Sprintf(`cd data/local-volumes/pvc-*
-		head -c $(($(stat -f -c '(%%a - %%b * %d / 100) * %%S' .))) /dev/zero >>rows`, 100-percent))
+// fill grows a file in a directory of w1 until the disk is that full. It writes about 10 MiB a second, because the
+// node stops a writer that would fill the disk before the next measurement.
+func (c *slowFaults) fill(t *testing.T, dir string, percent int) {
+	onWorker(t, c.workers[0], fmt.Sprintf(`cd %s
+		left=$(($(stat -f -c '(%%a - %%b * %d / 100) * %%S' .)))
+		while [ $left -gt 0 ]; do
+			head -c $((left < 1048576 ? left : 1048576)) /dev/zero >>rows
+			left=$((left - 1048576))
+			sleep 0.1
+		done`, dir, 100-percent))
 }
 
 func (c *slowFaults) diskCases() []checktest.Case {
 	return []checktest.Case{{
 		Check: "node-disk", Subject: "node/w1", Status: "warning", Message: "claim default/data-db-0 has",
-		Break:  func(t *testing.T) { c.fill(t, 88) },
+		Break:  func(t *testing.T) { c.fill(t, "data/local-volumes/pvc-*", 88) },
 		Remedy: "or enlarge it",
 		Fix: func(t *testing.T, _ checktest.Finding) { // the first fix, so all faults are still there
 			database := c.p.run(t, "get", "pod", "db-0", "-o", "jsonpath={.metadata.uid} {.status.phase}")
-			c.fill(t, 97)
+			if !strings.HasSuffix(database, " Running") {
+				t.Errorf("the database is %s", database)
+			}
+			c.fill(t, "data", 97)
 			c.awaitOutput(t, c.p, "describe node w1", "less than 5%")
-			c.fill(t, 99)
+			c.fill(t, "data", 99)
 			t.Run("a new leader", c.changeLeader)
 			if now := c.p.run(t, "get", "pod", "db-0", "-o", "jsonpath={.metadata.uid} {.status.phase}"); now != database {
 				t.Errorf("the database was %s, and is %s", database, now)
