@@ -22,6 +22,9 @@ const (
 	attempts = 3
 	timeout  = 400 * time.Millisecond // of one attempt
 	buffers  = 16 << 20               // all requests are sent at once
+	// The requests queue up on a slow link or a busy machine. So the wait goes on while answers arrive, for up to
+	// maxWaits timeouts.
+	maxWaits = 10
 )
 
 // Request is one echo request, which is never fragmented.
@@ -101,7 +104,7 @@ func (f *family) all(ctx context.Context, requests []Request, sends int) ([]Resu
 	defer c.Close()
 	id, answered := uint16(rand.Uint32()), make([]bool, len(requests))
 	results := make([]Result, len(requests))
-	for try := 0; try < attempts && ctx.Err() == nil && slices.Contains(answered, false); try++ {
+	for try, waits := 0, attempts; try < waits && ctx.Err() == nil && slices.Contains(answered, false); try++ {
 		if try < sends {
 			err = f.send(c, id, requests, answered)
 		}
@@ -109,6 +112,9 @@ func (f *family) all(ctx context.Context, requests []Request, sends int) ([]Resu
 			return nil, err
 		}
 		for i, ok := range answered {
+			if ok && !results[i].Answered {
+				waits = min(try+attempts, maxWaits)
+			}
 			results[i] = Result{Answered: ok, Late: results[i].Late || !ok}
 		}
 	}
