@@ -33,9 +33,10 @@ func (r *Runtime) Logs(ctx context.Context, podUID, container string, o LogOptio
 	if err != nil {
 		return nil, fmt.Errorf("log of container %s: %w", container, err)
 	}
-	l := newLogReader(ctx, path, files, o, func() bool { return r.attemptEnded(podUID, container, attempt) })
+	shimDied := r.watchShim(podUID, container, attempt)
+	l := newLogReader(ctx, path, files, o, func() bool { return shimDied() || r.attemptEnded(podUID, container, attempt) })
 	if o.Follow && !l.ended() {
-		l.shimDied = r.watchShim(podUID, container, attempt)
+		l.shimDied = shimDied
 	}
 	if o.TailLines != nil {
 		if err := l.seekTail(*o.TailLines); err != nil {
@@ -46,16 +47,14 @@ func (r *Runtime) Logs(ctx context.Context, podUID, container string, o LogOptio
 	return l, nil
 }
 
-// watchShim returns a function that reports whether an attempt has ended with its shim. The pod may be adopted later.
+// watchShim returns a function that reports whether an attempt has ended with its shim. That function keeps the
+// first pod that it sees, because the pod may be adopted late, and replaced before the reader asks.
 func (r *Runtime) watchShim(podUID, container string, attempt int) func() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	known := r.pods[podUID] // it keeps its containers after its removal
+	var p *pod // it keeps its containers after its removal
 	return func() bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		p := cmp.Or(known, r.pods[podUID])
-		if p == nil {
+		if p = cmp.Or(p, r.pods[podUID]); p == nil {
 			return false
 		}
 		c := p.containers[container]

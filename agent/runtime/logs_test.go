@@ -175,6 +175,20 @@ func TestFollowOutlastsTheAdoption(t *testing.T) {
 	}
 }
 
+func TestShimDeathIsKnownAfterALateAdoptionAndARemoval(t *testing.T) {
+	r, c := &Runtime{pods: map[string]*pod{}}, &containerState{}
+	shimDied := r.watchShim("uid-1", "a", 0)
+	r.pods["uid-1"] = &pod{containers: map[string]*containerState{"a": c}}
+	if shimDied() {
+		t.Error("the shim of a running container counts as dead")
+	}
+	c.Reason = "ContainerStatusUnknown"
+	delete(r.pods, "uid-1")
+	if !shimDied() {
+		t.Error("the shim's death was forgotten with its pod")
+	}
+}
+
 func TestFollowEndsWithContext(t *testing.T) {
 	r := newRuntime(t)
 	start(t, r, guest("a", "sleep"))

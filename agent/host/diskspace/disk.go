@@ -24,7 +24,8 @@ type Disk struct {
 	Space
 	// HasServer says that a server's Raft log and backups may be on this disk.
 	HasServer bool
-	// Loss is the rate at which the free space has shrunk in the last seconds.
+	// Loss is the rate at which the free space has shrunk in the last seconds. On a full disk, it covers the burst
+	// until all Users are measured again.
 	Loss tree.Usage
 	// MeasuredLoss is that rate between the last two measurements of the Users. What their rates leave of it is the
 	// growth of other files.
